@@ -92,6 +92,10 @@ async def main(steps):
         await done(client.queue(steps).worker(run_plain if IS_ASYNC else lambda message: drive(run_plain(message))).run())
         return
     for tree, options in steps:
+        if options.pop("in_pool", None):
+            with ProcessPoolExecutor(1) as pool:
+                emit(value=pool.submit(enqueue_in_pool, tree).result())
+            continue
         emit(**await outcome(enqueue, tree, **options))
     if not steps:
         await done(client.worker(jobs, others).run())

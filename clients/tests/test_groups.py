@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 import sys
 import unittest
 from pathlib import Path
@@ -231,8 +232,16 @@ class Groups(Application):
         self.assertIn("enqueue them there", worker.log())
         worker.close()
         worker = self.worker()
-        self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="spawn")), how="acked")
-        self.assertIn("enqueue them there", worker.log())
+        for kind in ("spawn", "fork"):
+            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how="acked")
+        until(lambda: worker.log().count("enqueue them there") == 2)
+
+    def test_a_pool_that_is_older_than_any_worker_warns(self):
+        if LANGUAGE == "node" and subprocess.call(["node", "-e", "process.exit(+!process.getBuiltinModule)"]):
+            self.skipTest("needs Node 20.16")
+        caller = self.program(self.module, json.dumps([(["last", "a"], {"in_pool": True})]))
+        caller.event()
+        until(lambda: "enqueue them there" in caller.log())
 
     @also_on_fake
     def test_a_retry_does_not_double_a_group_that_another_caller_began(self):

@@ -541,7 +541,25 @@ async fn what_an_expired_parent_has_not_stored_counts_as_failed() {
     scene.pass(DAY * 2).await;
     assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
     scene.crash().await;
+    assert_eq!(send(&scene, [member(2, 1), follower("f", 3)]).await, "Invalid new");
     assert_eq!(counts(&scene.take(9).await), [1, 2, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_group_is_cancelled_only_with_its_last_job() {
+    let mut scene = with_groups(json!({})).await;
+    let from = |job: &str| {
+        let group = json!({ "name": "f", "size": 3, "parent": job, "origin": job });
+        with(message("f"), "plimsoll-group", group)
+    };
+    send(&scene, [message("a"), message("b")]).await;
+    work(&scene, Verb::NackAfter(DAY), 2).await;
+    assert_eq!(send(&scene, [from("1"), from("2")]).await, "new =3");
+    scene.broker.cancel(&scene.queue, Seq(1)).await.unwrap();
+    scene.crash().await;
+    assert_eq!(send(&scene, [from("2"), member(3, 0)]).await, "=3 new");
+    scene.broker.cancel(&scene.queue, Seq(2)).await.unwrap();
+    assert!(scene.take(9).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

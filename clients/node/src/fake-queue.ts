@@ -328,7 +328,9 @@ export class FakeQueue {
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
     for (const last of state === 'cancelled' ? this.#lastSteps : []) {
-      if (last.group?.parent === stored.id && last.state === 'waiting' && last.group.members.size < last.group.size) this.cancel(last.id)
+      if (!last.group || last.state !== 'waiting' || last.group.members.size === last.group.size) continue
+      const jobs = [last.group, ...last.group.repeats].map(({ parent }) => parent)
+      if (jobs.includes(stored.id) && jobs.every((job) => job && !this.#open.has(job))) this.cancel(last.id)
     }
   }
 }

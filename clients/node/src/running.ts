@@ -3,22 +3,28 @@
 import { common } from './copies.js'
 
 const OUTSIDE =
-  "a worker's thread or process makes a group, which a retry would double; return the items to the job, and enqueue them there"
+  "a thread or subprocess makes a group, which a job's retry would double; return the items to the job, and enqueue them there"
+// A broker would take PLIMSOLL_* for a setting.
+const VARIABLE = '_PLIMSOLL_WORKER'
 const own = common('running', { isWorker: false, hasWarned: false })
 
 // Deno would ask for a permission.
 const environment = (): Record<string, string | undefined> => ('Deno' in globalThis ? {} : process.env)
+// Not every host has the module.
+const threads = () => process.getBuiltinModule?.('node:worker_threads')
 
-/** The threads and processes that begin later inherit the variable. A broker would take PLIMSOLL_* for a setting. */
+/** The threads and processes that begin later inherit this. */
 export function markProcess(kind: 'command' | 'embedded'): void {
-  if (!own.isWorker) Reflect.set(environment(), '_PLIMSOLL_WORKER', `${kind} ${process.pid}`)
+  if (own.isWorker) return
   own.isWorker = true
+  Reflect.set(environment(), VARIABLE, `${kind} ${process.pid}`)
 }
 
 /** A pool of the command works only for jobs. Any other program may be unrelated to them. */
 export function checkOutsideJob(log: (text: string) => void): void {
-  const [kind, pid] = environment()._PLIMSOLL_WORKER?.split(' ') ?? []
-  if (own.isWorker || !kind) return
+  const [kind, pid] = environment()[VARIABLE]?.split(' ') ?? []
+  // A thread may be older than the worker, or have an environment of its own.
+  if (own.isWorker || (!kind && threads()?.isMainThread !== false)) return
   if (kind === 'command' && (pid === String(process.pid) || process.send)) throw new Error(OUTSIDE)
   if (!own.hasWarned) log(OUTSIDE)
   own.hasWarned = true

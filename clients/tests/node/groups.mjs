@@ -27,6 +27,7 @@ function call(tree) {
 }
 
 function enqueue([last, ...members], options) {
+  if (options?.in_pool) return enqueueInPool('thread', [last, ...members])
   const items = members.map((one) => (Array.isArray(one) ? call(one) : { text: one }))
   return step.enqueueAll(items, { then: last ? call(last) : undefined, ...options })
 }

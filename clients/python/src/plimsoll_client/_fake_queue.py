@@ -316,6 +316,7 @@ class FakeQueue:
         stored.state, stored.result, stored.kept_until_ms = how, result, self._now_ms + self.settings["result_retention_ms"]
         del self._open[stored.id]
         for last in self._last_steps if how == "cancelled" else ():
-            if (group := last.group) and group.declared.get("parent") == stored.id and last.state == "waiting":
-                if len(group.members) < group.declared["size"]:
+            if (group := last.group) and last.state == "waiting" and len(group.members) < group.declared["size"]:
+                jobs = [one.get("parent") for one in (group.declared, *group.repeats)]
+                if stored.id in jobs and all(job and job not in self._open for job in jobs):
                     self.cancel(last.id, running=False)

@@ -4,13 +4,14 @@ import functools
 import os
 import sys
 import threading
+import traceback
 from typing import Literal
 
 from ._io import write_warning
 from ._message import Message, handled
 
 NO_CONTEXT = "a thread without a job's context makes a group, which a retry would double; in a job, use contextvars.copy_context().run"
-OTHER_PROCESS = "a worker's subprocess makes a group, which a retry would double; return the items to the job, and enqueue them there"
+OTHER_PROCESS = "a subprocess makes a group, which a job's retry would double; return the items to the job, and enqueue them there"
 # For the processes that a worker starts: whether it is the command. A broker would take PLIMSOLL_* for a setting.
 VARIABLE = "_PLIMSOLL_WORKER"
 
@@ -31,19 +32,27 @@ class Running:
             self._pid, os.environ[VARIABLE] = os.getpid(), kind
 
     def parent(self) -> Message | None:
-        message = handled.get(None) or self.only
-        if self._pid != os.getpid() and (kind := os.environ.get(VARIABLE)):
-            # A fork has the job that made its pool, which may since serve others.
+        # A fork has the context of the job that made its pool, which may since serve others.
+        if self._pid != os.getpid() and (VARIABLE in os.environ or _is_in_pool()):
             pools = sys.modules.get("multiprocessing")
-            if message or (kind == "command" and pools and pools.parent_process()):
+            if os.environ.get(VARIABLE) == "command" and pools and pools.parent_process():
                 raise RuntimeError(OTHER_PROCESS)
             _warn_once(OTHER_PROCESS)
-        elif not message and self.is_command:
+            return None
+        if message := handled.get(None) or self.only:
+            return message
+        if self.is_command:
             raise RuntimeError(NO_CONTEXT)
-        elif not message and self.all and threading.current_thread() is not threading.main_thread():
+        if self.all and threading.current_thread() is not threading.main_thread():
             _warn_once(NO_CONTEXT)
-        return message
+        return None
 
 
 running = Running()
 _warn_once = functools.cache(write_warning)
+
+
+def _is_in_pool() -> bool:
+    """It may be older than the worker. Web servers use `multiprocessing` too, but not its pools."""
+    modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe()))
+    return any(name in ("concurrent.futures.process", "multiprocessing.pool") for name in modules)

@@ -202,11 +202,11 @@ impl Queue {
     }
 
     fn member_verdict(&self, id: Seq, index: usize, tenant: u64) -> Verdict {
-        let group = match self.group(id).filter(|of| of.is_open) {
+        let group = match self.group(id).filter(|of| of.is_open && !of.is_abandoned()) {
             Some(group) if group.of.tenant == tenant => group,
-            None if self
-                .group(id)
-                .is_some_and(|one| one.of.tenant == tenant && one.lacks_members()) =>
+            None if self.group(id).is_some_and(|one| {
+                one.of.tenant == tenant && (one.lacks_members() || one.is_abandoned())
+            }) =>
             {
                 return invalid(format!("group {id} has ended before all its members were stored"));
             }

@@ -85,6 +85,11 @@ impl Group {
         self.count(Mark::Absent) > 0
     }
 
+    /// Its absent members were counted as failed, and it has given up its name.
+    const fn is_abandoned(&self) -> bool {
+        self.of.name[0] == 0
+    }
+
     fn keeps_name(&self, queue: &Queue, wall_ms: u64) -> bool {
         self.is_open || is_kept(&self.of, queue, wall_ms)
     }
@@ -255,11 +260,23 @@ impl Groups {
     /// that waited for such members, directly or through inner groups.
     fn abandon(&mut self, queue: &Queue, parents: &BTreeSet<Seq>) -> BTreeSet<Seq> {
         let (mut roots, mut lacking) = (BTreeMap::new(), Vec::new());
+        let has_left = |keep: &Keep| matches!(keep, Keep::Parent(seq) if parents.contains(seq));
+        let is_gone = |keep: &Keep| {
+            has_left(keep) || matches!(keep, Keep::Parent(seq) if queue.find(*seq).is_none())
+        };
+        let mut sharers = BTreeMap::<Seq, Vec<Keep>>::new();
+        for (id, of) in self.shared.values() {
+            sharers.entry(*id).or_default().push(of.keep);
+        }
         // An outer group comes before its inner ones.
         for (id, group) in &self.all {
             let Follower::At(place, _) = group.follower else { continue };
             let root = match group.of.keep {
-                Keep::Parent(seq) => parents.contains(&seq).then_some(*id),
+                Keep::Parent(_) => {
+                    // Any job that shares it can still complete it.
+                    let jobs = || sharers.get(id).into_iter().flatten().chain([&group.of.keep]);
+                    (jobs().any(has_left) && jobs().all(is_gone)).then_some(*id)
+                }
                 _ => self.member_at(place).and_then(|of| roots.get(&of.1.group).copied()),
             };
             if let Some(root) = root.filter(|_| queue.awaits_members(place)) {
@@ -272,6 +289,13 @@ impl Groups {
             marks
                 .filter(|of| of.1 == Mark::Absent)
                 .for_each(|of| self.set(*id, of.0, Mark::Failed));
+        }
+        // As a duplicate, a later job with that name would take the failed members for stored.
+        for id in lacking.iter().flat_map(|of| [of.0, of.1]) {
+            if let Some(mut group) = self.take(id) {
+                group.of.name = [0, id.0];
+                self.put(queue, id, group);
+            }
         }
         lacking.into_iter().map(|of| of.1).collect()
     }
