@@ -49,7 +49,8 @@ def main(server, job):
         return log.read().decode()
     finally:
         signal.alarm(0)
-        running.send_signal(signal.SIGINT)
+        # At SIGINT, gunicorn exits from a greenlet, for which gevent may print a traceback into the job's log.
+        running.send_signal(signal.SIGTERM if server == "gunicorn-gevent" else signal.SIGINT)
 
 
 if __name__ == "__main__":
