@@ -545,13 +545,33 @@ async fn what_an_expired_parent_has_not_stored_counts_as_failed() {
     assert_eq!(counts(&scene.take(9).await), [1, 2, 0]);
 }
 
+fn from(job: &str) -> NewMessage {
+    let group = json!({ "name": "f", "size": 3, "parent": job, "origin": job });
+    with(message("f"), "plimsoll-group", group)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_learns_that_its_shared_group_was_cancelled_before_it_was_complete() {
+    let mut scene = with_groups(json!({})).await;
+    send(&scene, [message("a")]).await;
+    work(&scene, Verb::NackAfter(DAY), 1).await;
+    assert_eq!(send(&scene, [follower("f", 3), from("1")]).await, "new =2");
+    scene.broker.cancel(&scene.queue, Seq(2)).await.unwrap();
+    for _ in 0..3 {
+        assert_eq!(scene.after(DAY / 8).await, "");
+        assert_eq!(send(&scene, [from("1"), member(2, 0)]).await, "=2 Invalid");
+        scene.crash().await;
+    }
+    let restored = Scene::with(json!({}), |_| ()).await;
+    restored.broker.delete(&scene.queue, None).await.unwrap();
+    let ((_source, source), (_target, target)) = (serve(&scene.broker), serve(&restored.broker));
+    restore(&target, &save(&source).await).await.unwrap();
+    assert_eq!(send(&restored, [from("1"), member(2, 0)]).await, "=2 Invalid");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_group_is_cancelled_only_with_its_last_job() {
     let mut scene = with_groups(json!({})).await;
-    let from = |job: &str| {
-        let group = json!({ "name": "f", "size": 3, "parent": job, "origin": job });
-        with(message("f"), "plimsoll-group", group)
-    };
     send(&scene, [message("a"), message("b")]).await;
     work(&scene, Verb::NackAfter(DAY), 2).await;
     assert_eq!(send(&scene, [from("1"), from("2")]).await, "new =3");

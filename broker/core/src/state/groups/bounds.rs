@@ -5,7 +5,7 @@ use crate::api::group::{DEADLINE_MS, Definition, Keep};
 use crate::api::{QueueId, Seq};
 use crate::share::{self, Sharer, Tenancy};
 use crate::state::{Queue, Shard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Open groups, and their members.
 const BOUNDS: [(&str, usize); 2] = [("groups", 10_000), ("group_members", 1_000_000)];
@@ -88,9 +88,14 @@ impl Queue {
                 *keep = Keep::Until(wall_ms.saturating_add(DEADLINE_MS));
             }
             groups.shared.retain(|_, of| is_kept(&of.1, queue, wall_ms));
-            let is_over =
-                |of: &Group| of.follower == Follower::Gone && !of.keeps_name(queue, wall_ms);
-            let over = groups.all.iter().filter(|of| is_over(of.1)).map(|of| *of.0);
+            // A job that shares a group must learn that it has ended without all its members.
+            let shared = BTreeSet::from_iter(groups.shared.values().map(|of| of.0));
+            let is_needed = |id: &Seq, of: &Group| {
+                of.follower != Follower::Gone
+                    || of.keeps_name(queue, wall_ms)
+                    || of.lacks_members() && shared.contains(id)
+            };
+            let over = groups.all.iter().filter(|of| !is_needed(of.0, of.1)).map(|of| *of.0);
             for id in Vec::from_iter(over) {
                 groups.forget(id);
             }

@@ -244,12 +244,13 @@ impl Groups {
         let runs = Vec::from_iter(self.runs.iter().map(|(first, run)| (*first, *run)));
         let followers =
             self.all.iter().map(|(id, one)| Change::Follower(*id, one.of, one.follower));
-        followers
+        self.orphans_and_shared(|of| of)
+            .chain(followers)
             .chain(members(&runs))
             .chain(self.all.iter().flat_map(|(id, of)| marks(*id, of, Mark::Stored)))
-            .chain(self.orphans_and_shared(|of| of))
     }
 
+    /// They come first, as a shared name keeps a group that has ended.
     fn orphans_and_shared(
         &self,
         saved: impl Fn(Definition) -> Definition,
@@ -333,7 +334,7 @@ impl Queue {
             let first = Change::Follower(*id, saved(group.of), follower);
             std::iter::once(first).chain(marks(*id, group, Mark::Failed))
         });
-        let all = all.chain(self.groups.iter().flat_map(|of| of.orphans_and_shared(saved)));
+        let all = self.groups.iter().flat_map(|of| of.orphans_and_shared(saved)).chain(all);
         all.map(|change| STANDARD.encode(change.encode())).collect()
     }
 }

@@ -139,8 +139,9 @@ impl Groups {
         if std::mem::replace(&mut group.is_open, is_open) && !is_open {
             self.ending.push((id, group.of.name, None));
         }
+        let is_needed = || group.keeps_name(queue, 0) || self.shared.values().any(|of| of.0 == id);
         match group.follower {
-            Follower::Gone if !group.keeps_name(queue, 0) => return self.drop_members(&mut group),
+            Follower::Gone if !is_needed() => return self.drop_members(&mut group),
             Follower::Gone => self.drop_members(&mut group),
             Follower::Cancelled => _ = self.cancelled.insert(id),
             _ => self.complete.extend((group.undone() == 0).then_some(id)),
