@@ -4,6 +4,7 @@ It enqueues trees. A leaf is a text that says what its job does, and a group is 
 """
 
 import asyncio
+import functools
 import json
 import multiprocessing
 import os
@@ -55,6 +56,11 @@ def enqueue_in_pool(tree):
     (asyncio.run if IS_ASYNC else drive)(done(enqueue(tree)))
 
 
+@functools.cache
+def lasting_pool():
+    return multiprocessing.get_context("fork").Pool(1)
+
+
 async def run_plain(message):
     emit(duplicate=(await done(enqueue(["last", "a"], group=message.payload.decode() or None))).duplicate)
     raise Reject
@@ -69,6 +75,8 @@ async def run_parent(attempts, group=None, in_thread=False, in_pool=None, pause_
         if in_thread:
             with ThreadPoolExecutor() as pool:
                 pool.submit(enqueue, tree, **options).result()
+        elif in_pool == "lasting":
+            lasting_pool().apply(enqueue_in_pool, [tree])
         elif in_pool:
             with ProcessPoolExecutor(1, multiprocessing.get_context(in_pool)) as pool:
                 pool.submit(enqueue_in_pool, tree).result()

@@ -232,13 +232,32 @@ class Groups(Application):
         self.assertIn("enqueue them there", worker.log())
         worker.close()
         worker = self.worker()
-        for kind in ("spawn", "fork"):
-            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how="acked")
-        until(lambda: worker.log().count("enqueue them there") == 2)
+        for kind, how in (("spawn", "acked"), ("fork", "acked" if LANGUAGE == "node" else "dead")):
+            before = worker.log().count("enqueue them there")
+            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how=how)
+            until(lambda before=before: worker.log().count("enqueue them there") > before)
 
-    def test_a_pool_that_is_older_than_any_worker_warns(self):
+    def skip_old_node(self):
         if LANGUAGE == "node" and subprocess.call(["node", "-e", "process.exit(+!process.getBuiltinModule)"]):
             self.skipTest("needs Node 20.16")
+
+    @unittest.skipUnless(LANGUAGE == "node", "only Node has such threads")
+    def test_a_thread_with_an_environment_of_its_own_is_refused_too(self):
+        self.skip_old_node()
+        self.ask("PATCH", max_attempts=1)
+        self.command()
+        self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="own-env")), how="dead")
+        self.assertHas(self.ask("GET")["totals"], published=1)
+
+    @unittest.skipIf(LANGUAGE == "node", "only Python forks")
+    def test_a_pool_may_serve_others_after_the_job_that_forked_it(self):
+        self.ask("PATCH", max_attempts=1)
+        self.worker()
+        for how in ("dead", "acked"):
+            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="lasting")), how=how)
+
+    def test_a_pool_that_is_older_than_any_worker_warns(self):
+        self.skip_old_node()
         caller = self.program(self.module, json.dumps([(["last", "a"], {"in_pool": True})]))
         caller.event()
         until(lambda: "enqueue them there" in caller.log())
@@ -264,6 +283,16 @@ class Groups(Application):
         until(lambda: self.broker.send(f"GET /api/v1/queue/{plain}").json()["messages"]["dead"] == 0)
         self.broker.ask("POST", f"queue/{letters}/redrive", all=True)
         self.assertEqual([handler.event()["duplicate"] for _ in range(4)], [False, False, True, True])
+
+    def test_a_group_that_a_redrive_would_double_is_refused(self):
+        plain, letters = (f"{name}-{os.urandom(4).hex()}" for name in ("plain", "letters"))
+        self.broker.send(f"PUT /api/v1/queue/{letters}", {})
+        self.broker.ask("PUT", f"queue/{plain}", dead_letter_queue=letters, ordering_key=[{"header": "user"}], max_attempts=1)
+        self.broker.send(f"POST /api/v1/queue/{plain}/messages", {"payload": "g", "headers": {"user": "a"}}, NDJSON)
+        handler = self.program(self.module, json.dumps(plain))
+        until(lambda: self.broker.send(f"GET /api/v1/queue/{letters}").json()["messages"]["ready"] == 1)
+        self.assertHas(self.ask("GET")["totals"], published=0)
+        self.assertIn("a redrive would double", handler.log())
 
     @also_on_fake
     def test_the_name_of_a_finished_group_is_free_for_another_job(self):

@@ -108,8 +108,11 @@ async function keepFirstId(own: Operations, { id, firstId, headers }: Message): 
     if (settings.dead_letter_queue && !settings.groups) await own.ask('PATCH', '', { groups: true }, 'result')
   } catch (error) {
     if (!(error instanceof PlimsollError) || isTemporary(error)) throw error
-    const name = JSON.stringify(own.name)
-    own.transport.log(`a redrive would double the group of message ${id}, unless queue ${name} has the setting groups: ${error.message}`)
+    const advice = `use a named job, or give queue ${JSON.stringify(own.name)} the setting groups`
+    const text = `${error.message}; a redrive would double the group of message ${id}, so ${advice}`
+    if (error.status !== 404) throw copied(error, text)
+    // The queue is on another broker, and may have the setting.
+    own.transport.log(text)
   }
 }
 

@@ -17,13 +17,16 @@ const threads = () => process.getBuiltinModule?.('node:worker_threads')
 export function markProcess(kind: 'command' | 'embedded'): void {
   if (own.isWorker) return
   own.isWorker = true
-  Reflect.set(environment(), VARIABLE, `${kind} ${process.pid}`)
+  const mark = `${kind} ${process.pid}`
+  Reflect.set(environment(), VARIABLE, mark)
+  // A thread may have an environment of its own.
+  threads()?.setEnvironmentData?.(VARIABLE, mark)
 }
 
 /** A pool of the command works only for jobs. Any other program may be unrelated to them. */
 export function checkOutsideJob(log: (text: string) => void): void {
-  const [kind, pid] = environment()[VARIABLE]?.split(' ') ?? []
-  // A thread may be older than the worker, or have an environment of its own.
+  const [kind, pid] = String(threads()?.getEnvironmentData?.(VARIABLE) ?? environment()[VARIABLE] ?? '').split(' ')
+  // A thread may be older than the worker.
   if (own.isWorker || (!kind && threads()?.isMainThread !== false)) return
   if (kind === 'command' && (pid === String(process.pid) || process.send)) throw new Error(OUTSIDE)
   if (!own.hasWarned) log(OUTSIDE)

@@ -34,7 +34,8 @@ function enqueue([last, ...members], options) {
 
 async function enqueueInPool(kind, tree) {
   const [own, argv] = [new URL(import.meta.url), ['pool', JSON.stringify(tree)]]
-  const [code] = await once(kind === 'fork' ? fork(own, argv) : new Worker(own, { argv }), 'exit')
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => kind !== 'own-env' || !name.startsWith('_')))
+  const [code] = await once(kind === 'fork' ? fork(own, argv) : new Worker(own, { argv, env }), 'exit')
   if (code) throw new Error('the process failed')
 }
 

@@ -117,7 +117,12 @@ class FanOut:
         except PlimsollError as error:
             if is_temporary(error):
                 raise
-            warn(f"a redrive would double the group of message {parent.id}, unless queue {parent.queue!r} has the setting groups: {error}")
+            advice = f"use a named job, or give queue {parent.queue!r} the setting groups"
+            error.message += f"; a redrive would double the group of message {parent.id}, so {advice}"
+            if error.status != 404:
+                raise
+            # The queue is on another broker, and may have the setting.
+            warn(error.message)
 
     async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
         while True:

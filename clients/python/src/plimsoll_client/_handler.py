@@ -112,7 +112,7 @@ def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement
     except BaseException as error:
         return failed(error, message)
     finally:
-        running.all.discard(id(message))
+        running.end(message)
 
 
 class Loop:
@@ -166,7 +166,7 @@ class Loop:
                 return GIVE_BACK
             return failed(error, message)
         finally:
-            running.all.discard(id(message))
+            running.end(message)
 
 
 async def _awaited(value: object) -> object:

@@ -5,7 +5,7 @@ import os
 import sys
 import threading
 import traceback
-from typing import Literal
+from typing import Any, Literal
 
 from ._io import write_warning
 from ._message import Message, handled
@@ -26,6 +26,20 @@ class Running:
         self.is_command = False
         """The process serves no requests, so its threads work for jobs."""
         self._pid = 0
+        self._forked: dict[int, Any] = {}
+        """For each job that has forked: a byte that its forks see, which is set at its end."""
+
+    def note_fork(self) -> None:
+        if (key := id(handled.get(None))) in self.all:
+            # Not every host has it.
+            import mmap
+
+            self._forked.setdefault(key, mmap.mmap(-1, 1))
+
+    def end(self, message: Message) -> None:
+        self.all.discard(id(message))
+        if has_ended := self._forked.pop(id(message), None):
+            has_ended[0] = 1
 
     def mark_process(self, kind: Literal["command", "embedded"]) -> None:
         if self._pid != os.getpid():
@@ -35,7 +49,8 @@ class Running:
         # A fork has the context of the job that made its pool, which may since serve others.
         if self._pid != os.getpid() and (VARIABLE in os.environ or _is_in_pool()):
             pools = sys.modules.get("multiprocessing")
-            if os.environ.get(VARIABLE) == "command" and pools and pools.parent_process():
+            has_ended = self._forked.get(id(handled.get(None)), b"1")
+            if not has_ended[0] or (os.environ.get(VARIABLE) == "command" and pools and pools.parent_process()):
                 raise RuntimeError(OTHER_PROCESS)
             _warn_once(OTHER_PROCESS)
             return None
@@ -49,6 +64,8 @@ class Running:
 
 
 running = Running()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=running.note_fork)
 _warn_once = functools.cache(write_warning)
 
 
