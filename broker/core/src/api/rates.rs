@@ -59,7 +59,9 @@ impl Rates {
     pub(crate) const TENANTS_MAX: usize = TENANTS_MAX;
 
     /// A copy with only these tenants, or with all for `None`.
-    pub(crate) fn part(&self, tenants: Option<&[&str]>) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn part(&self, tenants: Option<&[&str]>) -> Self {
         let Some(names) = tenants else { return self.clone() };
         let (default_tier, tiers) = (self.default_tier.clone(), self.tiers.clone());
         let mut part = Self { default_tier, tiers, tenants: BTreeMap::new(), ..*self };

@@ -3,7 +3,7 @@
 use super::{Call, Given, field, limit, node};
 use crate::http::answer::Answer;
 use crate::http::rates::tell;
-use crate::http::wire::{BudgetResponse, TenantsResponse};
+use crate::http::wire::{self, BudgetResponse, TenantsResponse};
 use crate::service::Charged;
 
 /// Responds with a page of messages, and with what is left of the rate.
@@ -47,5 +47,6 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
 pub(super) async fn change(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
     let (keep, is_brief) = (node::flag(fields, "keep")?, node::flag(fields, "brief")?);
     let patch = call.json().await?;
-    Ok(Answer::json(200, &*call.caller.patch_rates(patch, keep, is_brief).await?))
+    let rates = call.caller.patch_rates(patch, keep, is_brief).await?;
+    Ok(Answer::typed("application/json", wire::rates(&rates)))
 }

@@ -29,7 +29,7 @@ impl Fields<'_> {
     }
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     let is_escaped = |byte: &u8| *byte < 0x20 || matches!(byte, b'"' | b'\\');
     // Without an early end the compiler checks many bytes at once.
     let has_some = |block: &[u8]| block.iter().fold(false, |found, byte| found | is_escaped(byte));

@@ -32,7 +32,7 @@ pub(super) use message::{
 };
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};
-pub(super) use rates::{BudgetResponse, TenantsResponse};
+pub(super) use rates::{BudgetResponse, TenantsResponse, rates};
 pub(super) use request::{
     ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, RejectRequest,
     SettleRequest,

@@ -1,7 +1,8 @@
 //! Tenants' budgets as JSON.
 
+use super::delivery::put_text;
 use super::millis;
-use crate::api::RateLimit;
+use crate::api::{RateLimit, Rates};
 use crate::service::{Allowance, RateBudget, Tenants};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -76,5 +77,39 @@ impl From<Tenants> for TenantsResponse {
             demoted_for_ms: of.demoted_for.map(millis),
         });
         Self { tenants: tenants.collect(), total: of.total }
+    }
+}
+
+/// As serde writes them, which for thousands of tenants takes longer than changing one.
+pub(in crate::http) fn rates(rates: &Rates) -> Vec<u8> {
+    const TENANTS: &[u8] = br#""tenants":{"#;
+    let mut out = Vec::with_capacity(rates.tenants.len() * 48);
+    crate::json::put_line(&mut out, &rates.part(Some(&[])));
+    // From the end, as a tier may have that name.
+    let at = out.windows(TENANTS.len()).rposition(|of| of == TENANTS);
+    let rest = out.split_off(at.unwrap_or_default() + TENANTS.len());
+    for (tenant, tier) in &rates.tenants {
+        put_text(&mut out, tenant);
+        out.push(b':');
+        put_text(&mut out, tier);
+        out.push(b',');
+    }
+    out.pop_if(|last| *last == b',');
+    out.extend(rest);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn rates_are_written_as_serde_writes_them() {
+        for tenants in [json!({}), json!({ "a": "tenants", "\"ü\n": "tenants" })] {
+            let rates = json!({ "tiers": { "tenants": {} }, "tenants": tenants });
+            let rates = serde_json::from_value(rates).unwrap();
+            let written = String::from_utf8(super::rates(&rates)).unwrap();
+            assert_eq!(written, serde_json::to_string(&rates).unwrap() + "\n");
+        }
     }
 }
