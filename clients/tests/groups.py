@@ -97,7 +97,8 @@ define(jobs, "parent", run_parent), define(others, "parent", run_parent)
 
 async def main(steps):
     if isinstance(steps, str):
-        await done(client.queue(steps).worker(run_plain if IS_ASYNC else lambda message: drive(run_plain(message))).run())
+        source = type(client)(**json.loads(os.environ["SOURCE"])) if "SOURCE" in os.environ else client
+        await done(source.queue(steps).worker(run_plain if IS_ASYNC else lambda message: drive(run_plain(message))).run())
         return
     for tree, options in steps:
         if options.pop("in_pool", None):

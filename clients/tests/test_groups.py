@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from case import CLIENT, DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own_process
-from testkit import NDJSON, until
+from testkit import NDJSON, Broker, until
 
 SOURCE = Path(__file__).parent / ("node/groups.mjs" if LANGUAGE == "node" else "groups.py")
 CHANGING = ["changing", *"abcdef", ["changing"]]
@@ -271,17 +271,28 @@ class Groups(Application):
         self.assertHas(self.ask("GET")["totals"], published=3)
 
     def test_a_plain_message_that_comes_back_from_a_dead_letter_queue_repeats_no_group(self):
+        self.check_redrive_of_plain_messages(self.broker)
+
+    def test_the_queue_of_a_plain_message_is_asked_through_the_workers_client(self):
+        source = self.closing(Broker())
+        source.token = source.create_token(rights=["admin"])["token"]
+        # It hides the dead-letter queue.
+        token = source.create_token(rights=["consume", "declare"], prefix="plain")["token"]
+        self.environment["SOURCE"] = json.dumps({"url": source.url, "token": token})
+        self.check_redrive_of_plain_messages(source)
+
+    def check_redrive_of_plain_messages(self, source):
         plain, letters = (f"{name}-{os.urandom(4).hex()}" for name in ("plain", "letters"))
-        self.broker.send(f"PUT /api/v1/queue/{letters}", {})
-        self.broker.ask("PUT", f"queue/{plain}", dead_letter_queue=letters)
+        source.send(f"PUT /api/v1/queue/{letters}", {})
+        source.ask("PUT", f"queue/{plain}", dead_letter_queue=letters)
         for name in ("g", ""):
-            self.broker.send(f"POST /api/v1/queue/{plain}/messages", {"payload": name}, NDJSON)
+            source.send(f"POST /api/v1/queue/{plain}/messages", {"payload": name}, NDJSON)
         self.worker()
         handler = self.program(self.module, json.dumps(plain))
         self.until_queue("totals.acked", 4)
-        until(lambda: self.broker.send(f"GET /api/v1/queue/{letters}").json()["messages"]["ready"] == 2)
-        until(lambda: self.broker.send(f"GET /api/v1/queue/{plain}").json()["messages"]["dead"] == 0)
-        self.broker.ask("POST", f"queue/{letters}/redrive", all=True)
+        until(lambda: source.send(f"GET /api/v1/queue/{letters}").json()["messages"]["ready"] == 2)
+        until(lambda: source.send(f"GET /api/v1/queue/{plain}").json()["messages"]["dead"] == 0)
+        source.ask("POST", f"queue/{letters}/redrive", all=True)
         self.assertEqual([handler.event()["duplicate"] for _ in range(4)], [False, False, True, True])
 
     def test_a_group_that_a_redrive_would_double_is_refused(self):

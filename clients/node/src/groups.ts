@@ -81,7 +81,7 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     })
   try {
     await queue.requireGroups()
-    if (parent?.queue && parent.queue !== queue.name) await keepFirstId(queue.other(parent.queue), parent)
+    if (attempt && attempt.source.name !== queue.name) await keepFirstId(attempt.source, attempt.message)
     last = await sendLast()
     const hasStored = await sendMembers(queue, step, last)
     unfinished.delete(name)
@@ -100,19 +100,16 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
   }
 }
 
-/** In a dead-letter queue, a plain message keeps its first id only if its queue has groups. */
+/** A plain message that moves keeps its first id only if its queue has groups. A token may not see the dead-letter queue. */
 async function keepFirstId(own: Operations, { id, firstId, headers }: Message): Promise<void> {
   if (firstId || 'job' in headers) return
   try {
     const { settings } = await own.ask<{ settings: Record<string, unknown> }>('GET', '', undefined, 'settings')
-    if (settings.dead_letter_queue && !settings.groups) await own.ask('PATCH', '', { groups: true }, 'result')
+    if (!settings.groups) await own.ask('PATCH', '', { groups: true }, 'result')
   } catch (error) {
     if (!(error instanceof PlimsollError) || isTemporary(error)) throw error
     const advice = `use a named job, or give queue ${JSON.stringify(own.name)} the setting groups`
-    const text = `${error.message}; a redrive would double the group of message ${id}, so ${advice}`
-    if (error.status !== 404) throw copied(error, text)
-    // The queue is on another broker, and may have the setting.
-    own.transport.log(text)
+    throw copied(error, `${error.message}; a redrive would double the group of message ${id}, so ${advice}`)
   }
 }
 

@@ -91,8 +91,9 @@ export function timedOut(ms: number, { delivery }: Lease, log: Log): Settlement 
 }
 
 /** Runs the hooks and the handler, and never rejects. */
-export async function call({ handler }: Route, message: Message, { aroundJob, transport }: Operations): Promise<Settlement> {
-  const work = () => handled.run({ message }, handler, message)
+export async function call({ handler }: Route, message: Message, source: Operations): Promise<Settlement> {
+  const { aroundJob, transport } = source
+  const work = () => handled.run({ message, source }, handler, message)
   try {
     // Each promise is costly while a context is tracked, and most handlers return nothing.
     const value = await (aroundJob.length > 0 ? around(aroundJob, message, async () => finished(await work())) : work())

@@ -85,11 +85,6 @@ export class Operations {
     this.#defaults = defaults
   }
 
-  /** Another queue of the same client. */
-  other(name: string): Operations {
-    return new Operations(this.#shared, name)
-  }
-
   async ask<Result>(
     method: string,
     below: string,

@@ -12,6 +12,8 @@ export const TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage']
 
 interface Attempt {
   message: Message
+  /** Its queue, with the worker's own broker and token. */
+  source: Operations
   /** What it has published, by the part that calls have in common. */
   calls?: Record<string, unknown[]>
   /** The groups that it has begun, and not stored in full. */

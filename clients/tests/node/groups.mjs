@@ -6,6 +6,7 @@ import { Worker } from 'node:worker_threads'
 import { Client, Reject, RetryLater } from 'plimsoll-client'
 
 const client = new Client()
+const source = process.env.SOURCE ? new Client(JSON.parse(process.env.SOURCE)) : client
 const [jobs, others] = [client.jobQueue(process.env.QUEUE), client.jobQueue(`${process.env.QUEUE} 2`)]
 const emit = (event) => console.log(JSON.stringify(event))
 
@@ -58,7 +59,7 @@ for (const queue of [jobs, others]) {
 
 if (process.argv[2] === '[]') await client.worker([jobs, others]).run()
 else if (process.argv[2] === 'pool') await enqueue(JSON.parse(process.argv[3]))
-else if (process.argv[2].startsWith('"')) await client.queue(JSON.parse(process.argv[2])).worker(runPlain).run()
+else if (process.argv[2].startsWith('"')) await source.queue(JSON.parse(process.argv[2])).worker(runPlain).run()
 else if (process.argv[2].startsWith('[')) {
   const failure = (error) => (error instanceof TypeError ? { mistake: error.message } : { ...error, message: error.message })
   for (const one of JSON.parse(process.argv[2])) emit(await enqueue(...one).then((value) => ({ value }), failure))

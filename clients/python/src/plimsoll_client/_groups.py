@@ -105,24 +105,20 @@ class FanOut:
             raise
 
     async def _keep_first_id(self) -> None:
-        """In a dead-letter queue, a plain message keeps its first id only if its queue has groups."""
+        """A plain message that moves keeps its first id only if its queue has groups. A token may not see the dead-letter queue."""
         parent = self._parent
         if not parent or parent.first_id or "job" in parent.headers or parent.queue == self._queue.name:
             return
-        own = Operations(self._queue._client, parent.queue)
+        own: Operations = vars(parent.lease_lost)["source"]
         try:
-            settings = (await own.status())["settings"]
-            if settings.get("dead_letter_queue") and not settings.get("groups"):
+            if not (await own.status())["settings"].get("groups"):
                 await own.update({"groups": True})
         except PlimsollError as error:
             if is_temporary(error):
                 raise
             advice = f"use a named job, or give queue {parent.queue!r} the setting groups"
             error.message += f"; a redrive would double the group of message {parent.id}, so {advice}"
-            if error.status != 404:
-                raise
-            # The queue is on another broker, and may have the setting.
-            warn(error.message)
+            raise
 
     async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
         while True:

@@ -44,6 +44,8 @@ class Event(threading.Event):
     progress: str | None = None
     """The latest, as JSON."""
     on_progress: Callable[[], None] | None = None
+    source: object = None
+    """The queue, with the worker's own broker and token."""
 
     def __init__(self, stopping: threading.Event | None = None) -> None:
         super().__init__()

@@ -44,6 +44,7 @@ def make_plan(queue: Operations, route: Callable[[Message], Route], options: Wor
     check_hooks(client.around_job, client._is_async)
 
     def choose(message: Message) -> Route:
+        vars(message.lease_lost)["source"] = queue
         return with_hooks(route(message) if options.get("partial_groups") else unless_incomplete(route(message), message), client)
 
     return Plan(queue, choose, concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms)
