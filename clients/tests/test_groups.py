@@ -295,6 +295,11 @@ class Groups(Application):
         source.ask("POST", f"queue/{letters}/redrive", all=True)
         self.assertEqual([handler.event()["duplicate"] for _ in range(4)], [False, False, True, True])
 
+    @also_on_fake
+    def test_an_ordered_queue_cannot_have_groups(self):
+        self.broker.ask("PUT", "queue/ordered", ordering_key=["fairness_key"])
+        self.assertEqual(self.broker.send("PATCH /api/v1/queue/ordered", {"groups": True}).status, 400)
+
     def test_a_group_that_a_redrive_would_double_is_refused(self):
         plain, letters = (f"{name}-{os.urandom(4).hex()}" for name in ("plain", "letters"))
         self.broker.send(f"PUT /api/v1/queue/{letters}", {})
@@ -303,7 +308,8 @@ class Groups(Application):
         handler = self.program(self.module, json.dumps(plain))
         until(lambda: self.broker.send(f"GET /api/v1/queue/{letters}").json()["messages"]["ready"] == 1)
         self.assertHas(self.ask("GET")["totals"], published=0)
-        self.assertIn("a redrive would double", handler.log())
+        self.assertIn("use a named job", handler.log())
+        self.assertNotIn("the setting groups", handler.log())
 
     @also_on_fake
     def test_the_name_of_a_finished_group_is_free_for_another_job(self):

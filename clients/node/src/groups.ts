@@ -108,8 +108,8 @@ async function keepFirstId(own: Operations, { id, firstId, headers }: Message): 
     if (!settings.groups) await own.ask('PATCH', '', { groups: true }, 'result')
   } catch (error) {
     if (!(error instanceof PlimsollError) || isTemporary(error)) throw error
-    const advice = `use a named job, or give queue ${JSON.stringify(own.name)} the setting groups`
-    throw copied(error, `${error.message}; a redrive would double the group of message ${id}, so ${advice}`)
+    const advice = error.status === 403 ? `, or give queue ${JSON.stringify(own.name)} the setting groups` : ''
+    throw copied(error, `${error.message}; a redrive would double the group of message ${id}, so use a named job${advice}`)
   }
 }
 

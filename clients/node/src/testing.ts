@@ -82,6 +82,9 @@ export class FakeBroker {
         })
       }
       case 'PATCH':
+        if ('groups' in body && body.groups && (queue.settings.ordering_key as unknown[] | undefined)?.length) {
+          throw new Refusal(400, 'INVALID_REQUEST', 'groups: not with an ordering_key')
+        }
         queue.settings = {
           ...SETTINGS,
           ...Object.fromEntries(Object.entries({ ...queue.settings, ...body }).filter(([, to]) => to !== null)),

@@ -116,8 +116,8 @@ class FanOut:
         except PlimsollError as error:
             if is_temporary(error):
                 raise
-            advice = f"use a named job, or give queue {parent.queue!r} the setting groups"
-            error.message += f"; a redrive would double the group of message {parent.id}, so {advice}"
+            advice = f", or give queue {parent.queue!r} the setting groups" if error.status == 403 else ""
+            error.message += f"; a redrive would double the group of message {parent.id}, so use a named job{advice}"
             raise
 
     async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:

@@ -85,6 +85,8 @@ class FakeBroker:
                 if differs := {key: pair for key, pair in pairs.items() if pair["is"] != pair["asked"]}:
                     raise Refusal(409, "QUEUE_EXISTS", f"queue {name!r} has other settings", differs=differs)
                 return {"result": "same", "settings": queue.settings}
+            case ["PATCH"] if body.get("groups") and queue.settings.get("ordering_key"):
+                raise Refusal(400, "INVALID_REQUEST", "groups: not with an ordering_key")
             case ["PATCH"]:
                 queue.settings = {**SETTINGS, **{key: value for key, value in {**queue.settings, **body}.items() if value is not None}}
                 return {"result": "changed", "settings": queue.settings}
