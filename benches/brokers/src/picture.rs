@@ -10,9 +10,10 @@ const MARGIN: usize = 16;
 const ROW_HEIGHT: usize = 38;
 /// The longer bar of a pair.
 const BAR: f64 = 120.0;
-/// Each with its left edge.
-const COLUMNS: [(Clients, &str, usize); 2] =
-    [(Clients::Shared, "one shared client", 270), (Clients::Each, "a client each", 565)];
+const COLUMNS: [(Clients, &str); 2] =
+    [(Clients::Shared, "one shared client"), (Clients::Each, "a client each")];
+/// Where the columns begin.
+const EDGES: [usize; 2] = [270, 565];
 /// It has its own background, because a page's theme need not be the browser's.
 const STYLE: &str = "svg{fill:#1f2328}.page{fill:#fff}.head{font-weight:bold}.small{font-size:11px}\
     .ours{fill:#0969da}.peer{fill:#656d76}.slower{fill:#bc4c00}\
@@ -84,14 +85,18 @@ pub(crate) fn svg(runs: &[Results]) -> String {
         (true, "From publish to delivery at p99, beside the best peer (shorter is better)"),
     ] {
         let rows = ROWS.iter().filter(|row| (row.kind == Kind::Latency) == is_latency);
+        let is_measured = |clients| {
+            parts().any(|of| of.clients == clients && (of.row.kind == Kind::Latency) == is_latency)
+        };
+        let columns = COLUMNS.into_iter().filter(|(clients, _)| is_measured(*clients)).zip(EDGES);
         for (at, row) in rows.filter(|row| parts().any(|part| part.row.id == row.id)).enumerate() {
             if at == 0 {
                 body += &text(MARGIN, y, "head", title);
-                body.extend(COLUMNS.map(|(_, head, x)| text(x, y + 24, "peer", head)));
+                body.extend(columns.clone().map(|((_, head), x)| text(x, y + 24, "peer", head)));
                 y += 54;
             }
             body += &text(MARGIN, y, "", row.title);
-            for (clients, _, x) in COLUMNS {
+            for ((clients, _), x) in columns.clone() {
                 let part = parts().rfind(|part| part.row.id == row.id && part.clients == clients);
                 body.extend(part.map(|part| pair(part, x, y)));
             }
@@ -103,7 +108,7 @@ pub(crate) fn svg(runs: &[Results]) -> String {
         let all = parts.first().into_iter().flat_map(|part| &part.series);
         let peers: Vec<_> = all.filter(|series| series.peer).map(name).collect();
         let (peers, processors) = (peers.join(", "), machine.processors);
-        format!("Peers: {peers}. Nodes: {nodes}. Medians of {rounds} × {length:?}, on {processors} CPUs shared by clients and servers.")
+        format!("Peers: {peers}. Nodes: {nodes}. Medians of {rounds} rounds of {length:?}, on {processors} CPUs shared by clients and servers.")
     }));
     notes.dedup();
     for note in notes {
