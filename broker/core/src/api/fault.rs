@@ -215,6 +215,14 @@ pub enum FaultKind {
 }
 
 impl Fault {
+    /// The fault of an operation that this one interrupted when it was partly done.
+    pub(crate) fn leaves_unknown(&self, state: &str) -> Self {
+        match self {
+            Self::Unknown(why) => Self::Unknown(format!("{state}: {why}").into()),
+            other => Self::Unknown(format!("{state}: {other}").into()),
+        }
+    }
+
     /// Its kind.
     #[must_use]
     pub const fn kind(&self) -> FaultKind {
@@ -321,6 +329,14 @@ impl fmt::Display for FaultKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_stated_once() {
+        for cause in [Fault::Unknown("no answer".into()), Fault::NotServed("no answer".into())] {
+            let said = cause.leaves_unknown("it has begun").to_string();
+            assert_eq!(said, "it is not known whether this was done: it has begun: no answer");
+        }
+    }
 
     #[test]
     fn a_fault_names_its_queue_as_it_is_called() {

@@ -212,8 +212,7 @@ impl Mover {
                 Err(fault) => fault,
             };
             if self.is_source_gone() || self.source.owner.commands.is_closed() {
-                let why = format!("messages were moving to another queue: {fault}");
-                return Err(Fault::Unknown(why.into()));
+                return Err(fault.leaves_unknown("messages were moving to another queue"));
             }
             tokio::time::sleep(AGAIN).await;
         }
