@@ -148,6 +148,7 @@ CHANGES: dict[str, Callable[[Call, str], object]] = {
 def store(node: Broker, numbers: range) -> None:
     names = [f"s{nth}" for nth in numbers]
     node.ask("PATCH", "rates?keep=true", tiers={"all": {"per_second": 1_000_000}}, tenants=dict.fromkeys(names, "all"))
+    node.ask("PATCH", "rates", tenants=dict.fromkeys(names, "all"))
     for name in names:
         # Ten queues have each further throttle, as there can be only 1,000.
         node.ask("PUT", f"queue/{name}", webhook=WEBHOOK, throttles=[*THROTTLES, {**THROTTLES[0], "name": name[:-1]}])
@@ -181,9 +182,6 @@ def compare_changes(title: str) -> None:
         for numbers in (range(900), range(900, 9_000)):
             store(nodes[0], numbers)
             costs.append([cost_of_change(nodes, change) for change in CHANGES.values()])
-            # Live changes would weigh on the next round.
-            live = [of["name"].split(".")[-1] for of in nodes[0].ask("GET", "settings")["settings"] if of["source"] == "live"]
-            nodes[0].ask("PATCH", "rates?keep=true", tenants=dict.fromkeys(live))
     print(f"\n| {title} | µs beside 900 | beside 9,000 | bytes beside 900 | beside 9,000 |\n|---|---|---|---|---|")
     for name, few, many in zip(CHANGES, *costs, strict=True):
         print(f"| {name} | {few[0]:,.0f} | {many[0]:,.0f} | {few[1]:,.0f} | {many[1]:,.0f} |", flush=True)

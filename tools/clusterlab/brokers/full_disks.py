@@ -10,6 +10,7 @@ import time
 from argparse import Namespace
 from typing import Any
 
+from tenants import add_live_tenants
 from testkit import comes_true
 from users import NoAnswer
 
@@ -120,6 +121,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
         # A long run leaves the processor to others. The first seconds write more than the reserved files hold.
         await asyncio.sleep(0 if now < begun + 60 else 0.2)
     lab.say(f"{rounds} extends of 1,000 leases, and {acked} receives with their acks; the slowest round took {longest:.1f} s")
+    await add_live_tenants(lab, {})
     await give_back(lab)
     for host in lab.hosts:
         host.end()

@@ -9,6 +9,7 @@ import time
 from faults import LETTERS
 from handovers import HOUR, LINES, throttle
 from lab import Lab
+from tenants import add_live_tenants
 from throttles import Workers, check_windows
 from users import Users
 
@@ -86,6 +87,7 @@ async def upgrade(lab: Lab, earlier: str, seconds: float) -> None:
     throttled, workers = await throttled_queues(lab, seconds), {host: Workers(lab, 1_000) for host in lab.hosts}
     paced = [queue for name, queues in throttled.items() if name != "quota" for queue in queues]
     users.rejects, lab.program, lab.pause = True, later, 0.1
+    tenants: dict[str, str] = {}
 
     def counts() -> dict[str, int]:
         confirms = {f"confirms of {queue.name}": len(queue.confirmed) for queue in users.queues}
@@ -97,6 +99,8 @@ async def upgrade(lab: Lab, earlier: str, seconds: float) -> None:
         await lab.whole()
         await asyncio.gather(lab.goes_on(counts), asyncio.sleep(seconds / 5))
         await check_between_handovers(lab, quiet, list(throttled))
+        if (await lab.whole()).get("format", 1) >= 2:
+            await add_live_tenants(lab, tenants)
         owners = [shard["owner"] for shard in (await lab.whole())["shards"] if shard["queues"]]
         lab.say(f"{state}: every node delivers; the shards with queues are led by {owners}")
 

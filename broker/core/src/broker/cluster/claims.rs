@@ -57,7 +57,11 @@ fn claims(member: &Member<Replica>) -> impl Iterator<Item = (&str, &Value)> {
 /// How many throttles have claims.
 pub(super) fn count(member: &Member<Replica>) -> usize {
     let values = &member.meta().values;
-    values.len() - usize::from(values.contains_key(super::settings::NAME))
+    // There are few others, and there may be very many claims.
+    let is_other = |name: &&String| !name.starts_with(PREFIX);
+    let before = values.keys().take_while(is_other).count();
+    let after = values.keys().rev().take_while(is_other).count();
+    values.len().saturating_sub(before + after)
 }
 
 /// A queue claims the throttles of its settings before it is in the catalogue.

@@ -1,5 +1,6 @@
 //! From format 2 on, a live change of limits or rates holds on all nodes, and nodes compare what they were started with.
 
+mod stored;
 mod value;
 
 use super::{Cluster, lock};
@@ -12,18 +13,20 @@ use crate::broker::settings::{limits, rates};
 use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time};
 use crate::json;
 use crate::tree::CollectTree;
-use plimsoll_cluster::meta::{Command, Role};
+use futures_util::future::try_join_all;
+use plimsoll_cluster::meta::Command;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use siphasher::sip::SipHasher13;
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use stored::{Stored, Unparsed};
+use tokio::sync::Notify;
 use tokio::time::sleep;
-use value::{Digests, Settings};
+use value::Digests;
 
-/// Of the meta group's value.
-pub(super) const NAME: &str = "settings";
+/// How many partitions are written at a time.
+const AT_ONCE: usize = 32;
 /// Between two tries to note this node's start.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -43,9 +46,6 @@ impl Section {
     }
 }
 
-/// The value's revision, and the nodes that have not left.
-type Version = (Option<u64>, BTreeSet<u32>);
-
 /// What this node has made of the cluster's settings.
 #[derive(Debug, Default)]
 pub(in crate::broker) struct Following {
@@ -53,7 +53,8 @@ pub(in crate::broker) struct Following {
     /// Whether the cluster knows of this start. Held during a change.
     has_started: tokio::sync::Mutex<bool>,
     /// Held while they are applied.
-    applied: tokio::sync::Mutex<Version>,
+    applied: tokio::sync::Mutex<Stored>,
+    move_due: Notify,
     differences: Mutex<Vec<AttentionItem>>,
 }
 
@@ -83,19 +84,20 @@ impl Following {
     }
 }
 
-/// Reads any bytes as the value, for fuzzing.
+/// Reads any bytes as the values, for fuzzing.
 pub(in crate::broker) fn parse(bytes: &[u8]) {
-    let settings = Settings::read(bytes, &[1, 2].into());
-    settings.differences(1);
-    drop(limits::patched(&Default::default(), &settings.limits.into()));
-    drop(rates::patched(&Default::default(), &[&settings.rates.into()]));
+    let mut stored = Stored::default().updated(Unparsed::any(bytes));
+    stored.main.differences(1);
+    drop(limits::patched(&Default::default(), &json!(stored.main.limits)));
+    drop(rates::patched(&Default::default(), &[&stored.rates(None).into()]));
+    stored.move_tenants();
 }
 
 /// Notes this node's start, and applies what any node changes.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     cluster.reaches_format(2).await;
     let note_start = async {
-        while cluster.change_settings(&inner, |_, _| Ok(())).await.is_err() {
+        while cluster.change_settings(&inner, |_| Ok(())).await.is_err() {
             sleep(AGAIN).await;
         }
     };
@@ -111,71 +113,106 @@ pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
         cluster.reaches_format(3).await;
         inner.begin_retention();
     };
-    tokio::join!(note_start, follow, retain);
+    let move_tenants = async {
+        loop {
+            cluster.following.move_due.notified().await;
+            // The next change tries again.
+            let _ = cluster.move_tenants(&inner).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = async { tokio::join!(note_start, follow, retain) } => {}
+        () = move_tenants => {}
+    }
 }
 
 impl Cluster {
-    async fn settings(&self) -> Option<(Version, bytes::Bytes)> {
-        let look = self.running.look(|member| {
-            let (meta, value) = (member.meta(), member.meta().values.get(NAME));
-            let members = meta.nodes.iter().filter(|(_, node)| node.role != Role::Left);
-            let version = (value.map(|of| of.revision), members.map(|(id, _)| id.0).collect());
-            (version, value.map(|of| of.bytes.clone()).unwrap_or_default())
-        });
-        look.await
-    }
-
     async fn follow_settings(&self, inner: &Inner) {
         let mut applied = self.following.applied.lock().await;
-        let Some((version, bytes)) = self.settings().await.filter(|(new, _)| *new != *applied)
-        else {
-            return;
-        };
-        let (settings, now_ms) = (Settings::read(&bytes, &version.1), inner.time.wall_ms());
+        let known = applied.version.clone();
+        let look = self.running.look(move |member| {
+            (stored::version(member.meta()) != known).then(|| Unparsed::of(member.meta()))
+        });
+        if let Some(new) = look.await.flatten() {
+            self.apply_settings(inner, &mut applied, new).await;
+        }
+    }
+
+    /// Applies and gives all that was agreed on before the call.
+    async fn current_settings(&self, inner: &Inner) -> Result<Stored, Unchanged> {
+        self.barrier().await?;
+        let mut applied = self.following.applied.lock().await;
+        let new = self.running.look(|member| Unparsed::of(member.meta())).await;
+        self.apply_settings(inner, &mut applied, new.ok_or_else(crate::owner::stopping)?).await;
+        Ok(applied.clone())
+    }
+
+    async fn apply_settings(&self, inner: &Inner, applied: &mut Stored, new: Unparsed) {
+        let (new, now_ms) = (applied.updated(new), inner.time.wall_ms());
         let item = |detail| {
             let noted = lock(&self.following.differences);
             let since_ms =
                 noted.iter().find(|old| old.detail == detail).map_or(now_ms, |old| old.since_ms);
             AttentionItem::of_settings(since_ms, detail)
         };
-        let differences = settings.differences(self.node()).into_iter().map(item).collect();
+        let differences = new.main.differences(self.node()).into_iter().map(item).collect();
         *lock(&self.following.differences) = differences;
-        inner.settings.follow_live(settings.limits, settings.rates).await;
-        *applied = version;
+        let changed = new.changed_tenants(applied);
+        inner.settings.follow_live_rates(&changed, new.rates(Some(&changed)));
+        // Before any wait: the caller may leave, and the next difference must be from what is in force.
+        *applied = new;
+        inner.settings.follow_live_limits(&applied.main.limits).await;
     }
 
-    /// Returns when the change is agreed on, and applied on this node. `change` also gets the members.
+    async fn put_setting(&self, put: Command) -> Result<(), Unchanged> {
+        self.running.request(put).await.map(drop).map_err(Unchanged::of)
+    }
+
+    /// Returns when the change is agreed on, and applied on this node.
     async fn change_settings(
         &self,
         inner: &Inner,
-        change: impl Fn(&mut Settings, BTreeSet<u32>) -> Result<(), Fault>,
+        change: impl Fn(&mut Stored) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         let mut has_started = self.following.has_started.lock().await;
-        again(|| async {
-            self.barrier().await?;
-            let ((expected, members), bytes) =
-                self.settings().await.ok_or_else(crate::owner::stopping)?;
-            let old = Settings::read(&bytes, &members);
-            let mut new = old.clone();
+        let changed = again(|| async {
+            let mut new = self.current_settings(inner).await?;
+            let old = new.main.clone();
             // Before any change of this node, which its own start must not end.
             if !*has_started {
                 let mut digests = self.following.digests.clone();
                 digests
                     .insert("broker.retention".to_owned(), inner.extra.retention_ms().unwrap_or(0));
-                new.note_start(self.node(), &digests);
+                new.main.note_start(self.node(), &digests);
             }
-            change(&mut new, members)?;
-            if new == old {
+            change(&mut new)?;
+            if new.main == old { Ok(()) } else { self.put_setting(new.put()).await }
+        })
+        .await;
+        *has_started |= changed.is_ok();
+        self.follow_settings(inner).await;
+        // Also after a refusal: the main value may be full.
+        if self.following.applied.lock().await.is_move_due() {
+            self.following.move_due.notify_one();
+        }
+        changed
+    }
+
+    async fn move_tenants(&self, inner: &Inner) -> Result<(), Fault> {
+        // Changes through this node wait, or they would overtake it for ever.
+        let _one_at_a_time = self.following.has_started.lock().await;
+        again(|| async {
+            let mut stored = self.current_settings(inner).await?;
+            if !stored.is_move_due() {
                 return Ok(());
             }
-            let value = Some(json!(new).to_string().into());
-            let put = Command::Put { name: NAME.to_owned(), expected, value };
-            self.running.request(put).await.map(drop).map_err(Unchanged::of)
+            for puts in stored.move_tenants().chunks(AT_ONCE) {
+                try_join_all(puts.iter().map(|put| self.put_setting(put.clone()))).await?;
+            }
+            self.put_setting(stored.put()).await
         })
-        .await?;
-        *has_started = true;
-        self.follow_settings(inner).await;
-        Ok(())
+        .await
     }
 }
 
@@ -210,20 +247,22 @@ impl Broker {
         let work = async move {
             let Some(cluster) = inner.cluster() else { return Ok(()) };
             drop(inner.catalogue.current().await?);
-            let change = |settings: &mut Settings, members| {
-                settings.holders = members;
-                let Settings { limits, rates, .. } = settings;
+            let change = |stored: &mut Stored| {
+                stored.main.holders.clone_from(&stored.version.1);
                 // With the live changes, the settings must be valid on this node.
                 match section {
                     Section::Limits => {
+                        let limits = &mut stored.main.limits;
                         add_live(&inner.settings.limits, limits, &patch)?;
                         merge_patch::subtract(limits, &json!({ "memory": { "limit": null } }));
                         inner.settings.limits.with_live(limits).map(drop)
                     }
                     Section::Rates => {
-                        let layers = inner.settings.rates_for(&[&json!(rates), &patch]);
-                        add_live(&layers, rates, &patch)?;
-                        layers.with_live(rates).map(drop)
+                        let (tenants, layers) = inner.settings.rates_for(&patch);
+                        let mut rates = stored.rates(tenants.as_deref());
+                        add_live(&layers, &mut rates, &patch)?;
+                        layers.with_live(&rates)?;
+                        stored.set_rates(tenants.as_deref(), rates)
                     }
                 }
             };
@@ -243,18 +282,21 @@ impl Broker {
         let (Some(cluster), true) = (self.cluster(), self.shares_live_changes().await) else {
             return Ok(());
         };
-        let change = |settings: &mut Settings, _| {
-            match section {
-                Section::Limits => merge_patch::subtract(&mut settings.limits, patch),
-                Section::Rates => merge_patch::subtract(&mut settings.rates, patch),
+        let change = |stored: &mut Stored| match section {
+            Section::Limits => {
+                merge_patch::subtract(&mut stored.main.limits, patch);
+                Ok(())
             }
-            Ok(())
+            Section::Rates => {
+                let tenants = rates::named(patch);
+                let mut rates = stored.rates(tenants.as_deref());
+                merge_patch::subtract(&mut rates, patch);
+                stored.set_rates(tenants.as_deref(), rates)
+            }
         };
         let changed = cluster.change_settings(&self.inner, change).await;
         changed.map_err(|why| {
-            Fault::Unknown(
-                format!("it is persisted, but a live change may still hide it: {why}").into(),
-            )
+            why.leaves_unknown("it is persisted, but a live change may still hide it")
         })
     }
 

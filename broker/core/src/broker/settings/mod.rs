@@ -64,19 +64,8 @@ impl Settings {
     }
 
     /// Takes the live changes of a cluster.
-    pub(super) async fn follow_live(
-        self: &Arc<Self>,
-        limits: Map<String, Value>,
-        rates: Map<String, Value>,
-    ) {
-        {
-            let kept = lock(&self.rates.kept);
-            let (old, new) = (json!(*lock(&self.rates.live)), json!(rates));
-            if self.rates.set_live(&rates) {
-                self.set_rates(&kept, self.touched(&kept, &[&old, &new]).as_deref());
-            }
-        }
-        if self.limits.set_live(&limits) {
+    pub(super) async fn follow_live_limits(self: &Arc<Self>, limits: &Map<String, Value>) {
+        if self.limits.set_live(limits) {
             let _ = self.set_limits().await;
         }
     }

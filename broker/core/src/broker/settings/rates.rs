@@ -48,8 +48,19 @@ fn part(patch: &Map<String, Value>, tenants: Option<&[&str]>) -> Map<String, Val
     patch.iter().map(field).collect()
 }
 
+pub(in crate::broker) fn take_tenants(patch: &mut Map<String, Value>) -> Map<String, Value> {
+    let tenants = patch.get_mut("tenants").and_then(Value::as_object_mut).map(std::mem::take);
+    tenants.inspect(|_| drop(patch.remove("tenants"))).unwrap_or_default()
+}
+
+pub(in crate::broker) fn put_tenants(patch: &mut Map<String, Value>, tenants: Map<String, Value>) {
+    if !tenants.is_empty() {
+        patch.insert("tenants".to_owned(), tenants.into());
+    }
+}
+
 /// The tenants that a patch names. None if it may concern others, as when it removes a tier.
-fn named(patch: &Value) -> Option<Vec<&str>> {
+pub(in crate::broker) fn named(patch: &Value) -> Option<Vec<&str>> {
     if let Some(tiers) = patch.get("tiers")
         && tiers.as_object()?.values().any(Value::is_null)
     {
@@ -63,9 +74,13 @@ fn named(patch: &Value) -> Option<Vec<&str>> {
 type Planned<'a> = (Option<Vec<&'a str>>, Rates);
 
 impl Settings {
-    /// The tenants to look at for these patches. None for all: also while a layer is not used, or if there could be too many.
-    pub(super) fn touched<'a>(&self, kept: &Value, patches: &[&'a Value]) -> Option<Vec<&'a str>> {
-        let names = patches.iter().map(|of| named(of)).collect::<Option<Vec<_>>>()?.concat();
+    /// The tenants to look at for a patch. None for all.
+    fn touched<'a>(&self, kept: &Value, patch: &'a Value) -> Option<Vec<&'a str>> {
+        named(patch).filter(|names| self.suffice(kept, names))
+    }
+
+    /// Whether a change of these tenants needs no look at others. It does while a layer is not used, or if there could be too many.
+    fn suffice(&self, kept: &Value, names: &[&str]) -> bool {
         let (now, configured, kept) =
             (self.limiter.rates(), &self.rates.configured.tenants, &kept["tenants"]);
         let lasting = configured.len() + kept.as_object().map_or(0, Map::len);
@@ -75,7 +90,7 @@ impl Settings {
         };
         let most = lasting.max(now.tenants.len()) + names.iter().filter(|of| is_new(of)).count();
         let all_fit = lock(&self.rates_misfits).iter().all(Option::is_none);
-        (all_fit && most <= Rates::TENANTS_MAX).then_some(names)
+        all_fit && most <= Rates::TENANTS_MAX
     }
 
     /// The caller passes the kept patch, as it holds its lock.
@@ -91,10 +106,37 @@ impl Settings {
         layers
     }
 
-    /// As much of the layers as it takes to check these patches.
-    pub(in crate::broker) fn rates_for(&self, patches: &[&Value]) -> Layers<Rates> {
+    /// The tenants that it takes to check a patch, and that part of the layers.
+    pub(in crate::broker) fn rates_for<'a>(
+        &self,
+        patch: &'a Value,
+    ) -> (Option<Vec<&'a str>>, Layers<Rates>) {
         let kept = lock(&self.rates.kept);
-        self.layers(&kept, self.touched(&kept, patches).as_deref())
+        let tenants = self.touched(&kept, patch);
+        let layers = self.layers(&kept, tenants.as_deref());
+        (tenants, layers)
+    }
+
+    /// Takes the live changes of a cluster. Of the tenants, only these have changed, and `new` has no others.
+    pub(in crate::broker) fn follow_live_rates(
+        &self,
+        changed: &[&str],
+        mut new: Map<String, Value>,
+    ) {
+        let kept = lock(&self.rates.kept);
+        let mut live = lock(&self.rates.live);
+        let mut tenants = take_tenants(&mut live);
+        for name in changed {
+            tenants.remove(*name);
+        }
+        tenants.extend(take_tenants(&mut new));
+        let is_same = changed.is_empty() && *live == new;
+        *live = new;
+        put_tenants(&mut live, tenants);
+        drop(live);
+        if !is_same {
+            self.set_rates(&kept, self.suffice(&kept, changed).then_some(changed));
+        }
     }
 
     /// Puts all layers in force. Of the tenants, only these have changed.
@@ -110,7 +152,7 @@ impl Settings {
 
     pub(in crate::broker) fn change_rates(&self, patch: &Value) -> Result<(), Fault> {
         let kept = lock(&self.rates.kept);
-        let tenants = self.touched(&kept, &[patch]);
+        let tenants = self.touched(&kept, patch);
         let rates = patched(&self.limiter.rates().part(tenants.as_deref()), &[patch])?;
         self.limiter.set(tenants.as_deref(), rates);
         Ok(())
@@ -122,7 +164,7 @@ impl Settings {
     }
 
     fn plan<'a>(&self, kept: &Value, patch: &'a Value) -> Result<Planned<'a>, Fault> {
-        let tenants = self.touched(kept, &[patch]);
+        let tenants = self.touched(kept, patch);
         let layers = self.layers(kept, tenants.as_deref());
         let (now, mut kept) = (self.limiter.rates().part(tenants.as_deref()), layers.kept());
         merge_patch::merge(&mut kept, patch);
@@ -151,7 +193,7 @@ impl Settings {
     /// Another node or a restore has persisted it.
     pub(in crate::broker) fn follow_rates_patch(&self, patch: &Value) {
         let mut kept = lock(&self.rates.kept);
-        let tenants = self.touched(&kept, &[patch]);
+        let tenants = self.touched(&kept, patch);
         merge_patch::merge(&mut kept, patch);
         self.set_rates(&kept, tenants.as_deref());
     }

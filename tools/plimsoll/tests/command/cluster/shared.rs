@@ -78,6 +78,44 @@ fn set_02_a_live_change_holds_on_all_nodes_and_other_settings_need_attention() {
     all_have(&nodes, "20s", Value::Null);
 }
 
+#[test]
+fn live_changes_of_as_many_tenants_as_allowed_hold_through_restarts_and_end_together() {
+    let (mut nodes, tier, name) =
+        (Nodes::three(), "t".repeat(64), |nth: usize| format!("{nth:064}"));
+    let patch = |nodes: &Nodes, node, query: &str, patch: Value| {
+        nodes.ask(node, &format!("PATCH /rates?brief=true{query}"), &patch.to_string())
+    };
+    let all_have = |nodes: &Nodes, tenants: &Value| {
+        for node in nodes.alive() {
+            until(&format!("node {node} has the tenants"), || {
+                nodes.ask(node, "GET /rates", "").json()["tenants"] == *tenants
+            });
+        }
+    };
+    let tenants =
+        |numbers: std::ops::Range<usize>| Value::from_iter(numbers.map(|of| (name(of), &*tier)));
+    patch(&nodes, 1, "&keep=true", json!({ "tiers": { &tier: {}, "kept": {} } })).has(200);
+    // Together they exceed one value of the meta group.
+    for first in (0..10_000).step_by(1_250) {
+        patch(&nodes, 1, "", json!({ "tenants": tenants(first..first + 1_250) })).has(200);
+    }
+    nodes.kill(1);
+    nodes.start(1);
+    nodes.whole();
+    patch(&nodes, 2, "", json!({ "tenants": { "one-too-many": tier } })).has(400);
+    patch(&nodes, 2, "", json!({ "tiers": { &tier: null } })).has(400);
+    patch(&nodes, 2, "", json!({ "tenants": { name(0): null } })).has(200);
+    patch(&nodes, 3, "&keep=true", json!({ "tenants": { name(1): "kept" } })).has(200);
+    let mut expected = tenants(1..10_000);
+    expected[name(1)] = json!("kept");
+    all_have(&nodes, &expected);
+    (1..=3).for_each(|node| nodes.kill(node));
+    nodes.start_together(&[1, 2, 3]);
+    all_have(&nodes, &json!({ name(1): "kept" }));
+    patch(&nodes, 2, "", json!({ "tenants": { "new": tier } })).has(200);
+    all_have(&nodes, &json!({ name(1): "kept", "new": tier }));
+}
+
 /// Acknowledges a new message of `jobs` with a result, and gives that request's body.
 fn finish(ask: impl Fn(&str, &str) -> Reply, result: &str) -> String {
     ask("POST /queue/jobs/messages", "x").has(201);

@@ -1,6 +1,7 @@
 //! What the meta group holds about settings: the live changes, and what each node was started with. Pure.
 
 use crate::api::merge_patch;
+use crate::broker::settings::rates::take_tenants;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,14 @@ pub(super) struct Settings {
     /// Merge patches on top of the persisted ones.
     pub(super) limits: Map<String, Value>,
     pub(super) rates: Map<String, Value>,
+    /// The tenants of `rates` that have not moved to a partition yet.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub(super) tenants: Map<String, Value>,
+    /// Only partitions from later revisions of this value count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) since: Option<u64>,
+    #[serde(skip)]
+    revision: u64,
     /// The nodes that have not been started since the last live change. The changes end with the last of them.
     pub(super) holders: BTreeSet<u32>,
     configured: BTreeMap<u32, Digests>,
@@ -21,8 +30,10 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Without the nodes that have left. What cannot be read counts as nothing.
-    pub(super) fn read(bytes: &[u8], members: &BTreeSet<u32>) -> Self {
+    pub(super) fn read(bytes: &[u8], revision: u64, members: &BTreeSet<u32>) -> Self {
         let mut settings: Self = serde_json::from_slice(bytes).unwrap_or_default();
+        settings.revision = revision;
+        settings.tenants.append(&mut take_tenants(&mut settings.rates));
         settings.configured.retain(|node, _| members.contains(node));
         settings.keep_holders(|node| members.contains(&node));
         settings
@@ -32,7 +43,13 @@ impl Settings {
         self.holders.retain(|node| holds(*node));
         if self.holders.is_empty() {
             (self.limits, self.rates) = Default::default();
+            self.forget_tenants();
         }
+    }
+
+    pub(super) fn forget_tenants(&mut self) {
+        self.tenants.clear();
+        self.since = self.since.map(|_| self.revision);
     }
 
     pub(super) fn note_start(&mut self, node: u32, digests: &Digests) {
@@ -75,8 +92,8 @@ mod tests {
     #[test]
     fn live_changes_end_when_all_nodes_were_restarted_or_have_left() {
         let bytes = br#"{"rates":{"default_tier":"t"},"holders":[1,2,3]}"#;
-        assert!(Settings::read(bytes, &[4].into()).rates.is_empty());
-        let mut settings = Settings::read(bytes, &[1, 2, 4].into());
+        assert!(Settings::read(bytes, 1, &[4].into()).rates.is_empty());
+        let mut settings = Settings::read(bytes, 1, &[1, 2, 4].into());
         for (node, lasts) in [(1, true), (1, true), (4, true), (2, false)] {
             settings.note_start(node, &Digests::new());
             assert_eq!(!settings.rates.is_empty(), lasts, "{node}");
@@ -86,7 +103,7 @@ mod tests {
     #[test]
     fn only_settings_that_both_nodes_know_can_differ() {
         let bytes = br#"{"configured":{"1":{"a":1,"b":1,"c":1},"2":{"a":1},"3":{"a":2,"b":1,"c":2},"4":{"a":4}}}"#;
-        let found = Settings::read(bytes, &[1, 2, 3].into()).differences(1);
+        let found = Settings::read(bytes, 1, &[1, 2, 3].into()).differences(1);
         assert_eq!(found, ["node 1 and node 3 were started with different settings: a, c"]);
     }
 
