@@ -82,6 +82,8 @@ pub enum Fault {
     CutRenamedBeforeRemovalIsSynced,
     CutRenameNotSynced,
     ResetNamedAsCut,
+    ShortenedBeforeRoll,
+    UnusedSpaceKept,
 }
 
 impl Fault {
@@ -160,6 +162,8 @@ impl Fault {
         Self::CutRenamedBeforeRemovalIsSynced,
         Self::CutRenameNotSynced,
         Self::ResetNamedAsCut,
+        Self::ShortenedBeforeRoll,
+        Self::UnusedSpaceKept,
     ];
 }
 

@@ -311,6 +311,13 @@ pub trait File: Debug + Send + Sync {
         Ok(None)
     }
 
+    /// Whether all of the file can be overwritten without new space. Not so if it has holes or shares blocks, as after a sparse or a
+    /// reflink copy. `true` where the file system does not tell.
+    #[doc(hidden)]
+    fn owns_blocks(&self) -> bool {
+        true
+    }
+
     /// Reads until `into` is full or the file ends; gives the number of bytes read.
     ///
     /// # Errors

@@ -234,6 +234,10 @@ impl File for OsFile {
     fn place(&self) -> io::Result<Option<u64>> {
         backend::place(&self.0)
     }
+
+    fn owns_blocks(&self) -> bool {
+        backend::owns_blocks(&self.0)
+    }
 }
 
 /// Repeats a call that a signal interrupted before it did anything.

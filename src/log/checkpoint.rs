@@ -45,13 +45,8 @@ impl Shared {
     /// If the sync failed: then the log has gone on in another file.
     pub(crate) fn checkpoint(self: &Arc<Self>) -> Result<(), DiskError> {
         self.recent.forget();
+        self.give_back_reserved();
         let mut state = self.lock();
-        let reserved = std::mem::take(&mut state.reserved);
-        if !reserved.is_empty() {
-            drop(state);
-            reserved.iter().for_each(|reserved| self.give_back(reserved));
-            state = self.lock();
-        }
         let Some((segment, checkpoint)) = Self::checkpoint_due(&state) else { return Ok(()) };
         state.leader = true;
         drop(state);

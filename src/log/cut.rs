@@ -3,9 +3,8 @@
 use super::state::{Active, Segment, Status};
 use super::{Log, Shared};
 use crate::error::{DiskContext, DiskError, Stopped, TruncateError};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::CHECKPOINT_POSITION;
 use crate::format::header::Origin;
-use crate::format::{CHECKPOINT_POSITION, RECORDS_POSITION};
 use crate::fs::Write;
 use crate::planted::{self, Fault};
 use crate::segment::{Cut, Reuse, Spare, Want, install, rename_in};
@@ -23,6 +22,7 @@ impl Log {
     ///
     /// Staged records are committed first, and their tickets keep their results. Other appends wait. A crash leaves the log as it was
     /// before or as it is after. It takes one tiny file, on a full disk a reserved one. Blocks on several syncs.
+    /// The file in which the log now ends is shortened, once no reader is in it.
     ///
     /// A [`Reader`](super::Reader) that has passed `offset` gets [`ReadError::Dropped`](crate::error::ReadError::Dropped).
     ///
@@ -107,7 +107,9 @@ impl Shared {
                 Stopped::Failed(format!("records may have been dropped as asked: {error}").into());
             drop(self.stop(self.lock(), why.clone()));
             Err(why.into())
-        })
+        })?;
+        self.shrink_one();
+        Ok(())
     }
 
     fn write_cut(self: &Arc<Self>, cut: Cut, spare: &Spare) -> Result<(), DiskError> {
@@ -117,19 +119,20 @@ impl Shared {
         let rename = |to: &Path| rename_in(fs, source, spare, to);
         let spares = source.spares_dir();
         let dirs = [if planted::is(Fault::CutNotSynced) { spares } else { &self.dir }, spares];
-        // With it a lost header is damage. Without it the file would be removed, and the dropped records would be back.
-        let Segment { generation, log, previous_millis: millis, .. } = *segment;
-        let checkpoint =
-            Checkpoint { generation, log, position: RECORDS_POSITION, next: cut.at, millis }
-                .encode();
+        let checkpoint = segment.empty_checkpoint().encode();
         let vouch = [Write { position: CHECKPOINT_POSITION, bytes: &checkpoint }];
         install(fs, spare, &segment.header(), &vouch, dirs, &cut.file_name(), rename)
             .disk("install", &segment.path)?;
         // Before any file goes, so that a reader which misses one knows why.
         let replaced = self.go_on_in(segment, cut);
         if let Some(last) = self.lock().segments.iter().nth_back(1) {
-            last.durable.store(kept.map_or(last.capacity, |end| end.position), Ordering::Release);
-            last.summary().is_measured = kept.is_some();
+            last.durable.store(
+                kept.map_or(last.len().max(last.durable()), |end| end.position),
+                Ordering::Release,
+            );
+            let mut known = last.summary();
+            (known.is_measured, known.was_cut, known.may_have_room) =
+                (kept.is_some(), kept.is_some(), false);
         }
         cut.finish(fs, source, &self.dir, &replaced).map(drop)
     }
@@ -172,6 +175,7 @@ impl Shared {
         self.durable_seen.store(cut.at.0, Ordering::Release);
         state.active = Some(Active::new(Arc::clone(&segment)));
         state.segments.push_back(segment);
+        state.was_cut = true;
         state.readers.cut(cut.at);
         state.wake_readers();
         state.pinned.retain(|of| of.strong_count() > 0);

@@ -24,6 +24,7 @@ mod reserve_tests;
 mod reserved;
 mod retain;
 mod seek;
+mod shrink;
 mod stage;
 mod state;
 mod swap;
@@ -44,7 +45,6 @@ pub use ticket::Ticket;
 
 use crate::clock::Clock;
 use crate::error::{AppendError, ReadError, Stopped, TruncateError};
-use crate::format::RECORDS_POSITION;
 use crate::format::name::LogName;
 use crate::fs::FileSystem;
 use crate::permit::{Decision, Gate, Permit};
@@ -111,7 +111,7 @@ pub struct Truncated {
     pub head: Offset,
     /// How many segment files were freed.
     pub segments_freed: u64,
-    /// Their sizes.
+    /// The space that came back. It leaves out a file that a reader is still in: see [`NodeStats::pinned_bytes`](crate::NodeStats::pinned_bytes).
     pub bytes_freed: u64,
 }
 
@@ -131,7 +131,7 @@ pub struct SegmentView {
     pub base: Offset,
     /// Its size class.
     pub class: SizeClass,
-    /// Its file's size in bytes.
+    /// Its file's size in bytes. A sealed file may have been shortened to its records.
     pub capacity: u64,
 }
 
@@ -258,6 +258,7 @@ impl Shared {
         let has_work = Self::checkpoint_due(&state).is_some()
             || !(state.reserved.is_empty() && state.retired.is_empty())
             || state.prepare_scheduled
+            || self.has_excess(&state)
             || self.emptied(&state, Duration::ZERO).is_some();
         let rests = is_free && !has_work;
         self.is_at_rest.store(rests, Ordering::Relaxed);
@@ -431,19 +432,16 @@ impl Log {
     #[must_use]
     pub fn bytes(&self) -> LogBytes {
         let state = self.shared.lock();
-        let on_disk = state.segments.iter().map(|segment| segment.capacity).sum();
-        let held = state.segments.iter().map(|segment| segment.durable() - RECORDS_POSITION).sum();
-        LogBytes { held, on_disk }
+        LogBytes {
+            held: state.held(),
+            on_disk: state.segments.iter().map(|segment| segment.len()).sum(),
+        }
     }
 
-    /// Bytes that it can still take without a new file.
+    /// Bytes that it can still take without a new file. Under disk pressure the node may free them.
     #[must_use]
     pub fn room(&self) -> u64 {
-        self.shared
-            .lock()
-            .active
-            .as_ref()
-            .map_or(0, |of| of.segment.capacity.saturating_sub(of.staged))
+        self.shared.lock().space_left().map_or(0, |(_, left)| left)
     }
 
     /// Its segments, oldest first.
@@ -453,7 +451,7 @@ impl Log {
         let view = |segment: &Arc<state::Segment>| SegmentView {
             base: segment.base,
             class: segment.class,
-            capacity: segment.capacity,
+            capacity: segment.len(),
         };
         state.segments.iter().map(view).collect()
     }

@@ -6,12 +6,13 @@ use super::state::{Active, Segment, State, Status};
 use super::{BufferPool, CommitCounts, Helper, Indexes, Log, LogOptions, Shared};
 use crate::clock::Clock;
 use crate::error::{DiskError, OpenError, Stopped};
+use crate::format::RECORDS_POSITION;
 use crate::format::name::LogName;
 use crate::fs::{FileSystem, Lock};
 use crate::permit::Gate;
 use crate::recovery::{self, Context, NotSynced, RecoverError, Recovered, SegmentInfo, Tail};
 use crate::segment::{Files, SegmentSource};
-use crate::types::{LogId, Offset};
+use crate::types::{LogId, Offset, WriteClass};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex};
@@ -136,8 +137,7 @@ fn state(parts: &Parts, recovered: Recovered) -> State {
     let id = recovered.id;
     let last = recovered.segments.len().saturating_sub(1);
     let segments = recovered.segments.into_iter().enumerate().filter_map(|(at, info)| {
-        let durable = if at == last { end } else { info.capacity };
-        Some(Arc::new(segment(parts, id?, info, durable)))
+        Some(Arc::new(segment(parts, id?, info, (at == last).then_some(end))))
     });
     let mut state = State::new(segments.collect(), next, millis, status);
     state.id = id;
@@ -149,8 +149,18 @@ fn state(parts: &Parts, recovered: Recovered) -> State {
     state
 }
 
-fn segment(parts: &Parts, log: LogId, info: SegmentInfo, durable: u64) -> Segment {
-    Segment {
+/// `end` is known of the last one only.
+fn segment(parts: &Parts, log: LogId, info: SegmentInfo, end: Option<u64>) -> Segment {
+    let (len, lacks_blocks) = match end {
+        Some(_) => {
+            (info.capacity, parts.fs.open_read(&info.path).is_ok_and(|file| !file.owns_blocks()))
+        }
+        None => (
+            parts.fs.metadata(&info.path).map_or(u64::MAX, |file| file.len).min(info.capacity),
+            false,
+        ),
+    };
+    let segment = Segment {
         id: parts.files.new_id(),
         path: info.path,
         log,
@@ -160,14 +170,18 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, durable: u64) -> Segmen
         generation: info.generation,
         class: info.class,
         capacity: info.capacity,
+        len: len.into(),
+        lacks_blocks,
         origin: info.origin,
         created_millis: 0,
         failed: AtomicBool::new(info.failed),
         committed: AtomicBool::new(true),
-        durable: AtomicU64::new(durable),
+        durable: AtomicU64::new(end.unwrap_or(len.max(RECORDS_POSITION))),
         bookmark: Default::default(),
         summary: Default::default(),
-    }
+    };
+    segment.summary().may_have_room = end.is_none() && len == info.capacity;
+    segment
 }
 
 impl State {
@@ -199,6 +213,10 @@ impl State {
             reserved: std::collections::VecDeque::new(),
             opening: None,
             wanted: None,
+            retained_bytes: None,
+            last_class: WriteClass::Publish,
+            was_cut: false,
+            shrink_at: Duration::ZERO,
             taken: 0,
             prepares: 0,
             prepare_error: None,

@@ -1,7 +1,48 @@
 //! Which files a batch needs: pure arithmetic, so that every case can be tried.
 
+use crate::format::RECORDS_POSITION;
 use crate::format::layout::ClassSizes;
 use crate::types::SizeClass;
+use std::time::Duration;
+
+/// Under pressure a log's last file has at most this part of what the log holds.
+const HELD_PART: u64 = 8;
+/// Under pressure a batch takes so many files before it gets a larger one.
+const BATCH_FILES: usize = 4;
+/// The time over which a log's rate is averaged.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// How much of `bytes` counts as written lately after `time`. Applied file by file, it gives the bytes of one [`RATE_WINDOW`].
+pub(super) fn decayed(bytes: u64, time: Duration) -> u64 {
+    let left = u128::from(bytes) * RATE_WINDOW.as_millis() / (RATE_WINDOW + time).as_millis();
+    u64::try_from(left).unwrap_or(bytes)
+}
+
+/// How large a file a log has use for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Demand {
+    bytes: u64,
+    is_short: bool,
+}
+
+impl Demand {
+    /// On a disk that is short of space, for a log that holds so many bytes.
+    pub(super) const fn short(held: u64) -> Self {
+        Self { bytes: held / HELD_PART, is_short: true }
+    }
+
+    /// On a disk with room. Of what the log holds, `grown` came after it was last shrunk. A fast log saves many changes of file with
+    /// a large one, unless its owner only keeps `retained` bytes.
+    pub(super) fn at_ok(held: u64, grown: u64, lately: u64, retained: Option<u64>) -> Self {
+        let by_rate = (2 * lately).min(retained.unwrap_or(u64::MAX));
+        // Less one, so that a single full file does not earn another of its size.
+        Self { bytes: by_rate.max(grown.saturating_sub(1)).max(held / HELD_PART), is_short: false }
+    }
+
+    pub(super) const fn is_exceeded_by(self, capacity: u64, sizes: ClassSizes) -> bool {
+        capacity > sizes.tiny && capacity - RECORDS_POSITION > self.bytes
+    }
+}
 
 /// What a log may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +62,7 @@ impl Ladder {
         self.sizes.room(self.largest())
     }
 
-    /// The class of the file that comes after one of `last`, and that holds a record of `len` bytes.
+    /// The largest class of the file that comes after one of `last`, and that holds a record of `len` bytes.
     pub(crate) fn next(&self, last: Option<SizeClass>, len: u64) -> SizeClass {
         let mut class = last.map_or(SizeClass::Tiny, SizeClass::up).min(self.largest());
         // The log may have become small since the record was checked.
@@ -31,15 +72,20 @@ impl Ladder {
         class
     }
 
-    /// The class to take for a missing file, in a log that has had so many `files`.
-    ///
-    /// A small file is up to 32 tiny ones, and is written in full when it is made. So a log first fills half that much in tiny ones.
-    pub(crate) fn to_take(self, missing: Missing, files: u64) -> SizeClass {
-        let is_short = files < self.sizes.small / self.sizes.tiny / 2;
+    /// The class to take for a missing file: the largest within the log's demand, or else the smallest that suits the batch.
+    pub(crate) fn to_take(self, missing: Missing, demand: Demand) -> SizeClass {
         // Large records would leave much of each file unused, and a large batch would wait for many files.
-        let suits = missing.at == 0 && missing.room * 4 <= self.sizes.room(SizeClass::Tiny);
-        let stays = missing.class == SizeClass::Small && !self.small && is_short && suits;
-        if stays { SizeClass::Tiny } else { missing.class }
+        let suits = |class: &SizeClass| match demand.is_short {
+            true => missing.at < BATCH_FILES && missing.room <= self.sizes.room(*class),
+            false => missing.at == 0 && missing.room * 4 <= self.sizes.room(*class) && !self.small,
+        };
+        let mut class = missing.class;
+        while demand.is_exceeded_by(self.sizes.of(class), self.sizes)
+            && let Some(smaller) = class.down().filter(suits)
+        {
+            class = smaller;
+        }
+        class
     }
 }
 
@@ -151,11 +197,46 @@ mod tests {
     fn large_records_and_batches_and_small_logs_take_no_second_tiny_file() {
         let ladder = Ladder { sizes: ClassSizes::from_main(64 << 20), small: false };
         let next = Missing::early(SizeClass::Small);
-        assert_eq!(ladder.to_take(next, 15), SizeClass::Tiny);
-        assert_eq!(ladder.to_take(next, 16), SizeClass::Small);
-        assert_eq!(ladder.to_take(Missing { room: 64 << 10, ..next }, 1), SizeClass::Small);
-        assert_eq!(ladder.to_take(Missing { at: 1, ..next }, 1), SizeClass::Small);
-        assert_eq!(Ladder { small: true, ..ladder }.to_take(next, 1), SizeClass::Small);
+        let new = Demand::at_ok(0, 0, 0, None);
+        assert_eq!(ladder.to_take(next, new), SizeClass::Tiny);
+        assert_eq!(ladder.to_take(Missing { room: 64 << 10, ..next }, new), SizeClass::Small);
+        assert_eq!(ladder.to_take(Missing { at: 1, ..next }, new), SizeClass::Small);
+        assert_eq!(Ladder { small: true, ..ladder }.to_take(next, new), SizeClass::Small);
+    }
+
+    #[test]
+    fn the_next_file_follows_what_the_log_holds_or_writes() {
+        const MIB: u64 = 1 << 20;
+        let ladder = Ladder { sizes: ClassSizes::from_main(64 * MIB), small: false };
+        let one_file = ladder.sizes.room(SizeClass::Main);
+        for (demand, class) in [
+            (Demand::at_ok(7 * MIB, 7 * MIB, 3 * MIB, None), SizeClass::Tiny),
+            (Demand::at_ok(0, 0, 4 * MIB, None), SizeClass::Small),
+            (Demand::at_ok(one_file, one_file, 0, None), SizeClass::Small),
+            (Demand::at_ok(64 * MIB, 64 * MIB, 0, None), SizeClass::Main),
+            (Demand::at_ok(500 * MIB, MIB, 0, None), SizeClass::Small),
+            (Demand::at_ok(0, 0, 32 * MIB, None), SizeClass::Main),
+            (Demand::at_ok(0, 0, 32 * MIB, Some(10 * MIB)), SizeClass::Small),
+            (Demand::short(63 * MIB), SizeClass::Tiny),
+            (Demand::short(511 * MIB), SizeClass::Small),
+            (Demand::short(512 * MIB), SizeClass::Main),
+        ] {
+            assert_eq!(
+                ladder.to_take(Missing::early(SizeClass::Main), demand),
+                class,
+                "{demand:?}"
+            );
+        }
+        let large = Missing { at: 0, class: SizeClass::Main, room: MIB };
+        assert_eq!(ladder.to_take(large, Demand::short(0)), SizeClass::Small);
+    }
+
+    #[test]
+    fn a_steady_log_counts_the_bytes_of_one_minute() {
+        for seconds in [1, 10, 3_600] {
+            let file = |before, _| decayed(before + seconds * 1_000, Duration::from_secs(seconds));
+            assert!((0..1_000).fold(0, file).abs_diff(60_000) < 100, "{seconds}");
+        }
     }
 
     #[test]

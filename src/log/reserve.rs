@@ -6,7 +6,7 @@ use super::reserved::Reserved;
 use super::state::{State, Status};
 use crate::error::{AppendError, DiskContext, DiskError, Stopped};
 use crate::segment::{TakeError, Want};
-use crate::types::{LogId, SizeClass, WriteClass};
+use crate::types::{Level, LogId, SizeClass, WriteClass};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl Shared {
         if self.lock().taken != taken {
             return Ok(());
         }
-        let class = self.ladder().to_take(missing, taken.max(self.lock().segments.len() as u64));
+        let class = self.class_for(missing, &self.lock());
         let want = Want { class, room: missing.room, purpose, dir: self.dir.as_path() };
         let mut taken = self.source.take(&want);
         if let Err(TakeError::Disk(error)) = &taken
@@ -80,6 +80,10 @@ impl Shared {
         drop(state);
         unfit.iter().for_each(|reserved| self.give_back(reserved));
         Ok(())
+    }
+
+    pub(super) fn class_for(&self, missing: Missing, state: &State) -> SizeClass {
+        self.ladder().to_take(missing, state.demand(self.level() > Level::Ok, self.clock.elapsed()))
     }
 
     /// Gives the log its identity, before its first file.

@@ -53,6 +53,12 @@ impl Shared {
         }
     }
 
+    /// Gives back all files that wait to be begun.
+    pub(super) fn give_back_reserved(&self) {
+        let reserved = std::mem::take(&mut self.lock().reserved);
+        reserved.iter().for_each(|reserved| self.give_back(reserved));
+    }
+
     /// Deletes a file that was taken, and is no spare any more.
     pub(super) fn delete_spare(&self, path: &Path) {
         let deleted = self.source.give_up(path, Reuse::Never);

@@ -1,13 +1,14 @@
 //! Retention by size and age.
 
 use super::index::Place;
+use super::place::Missing;
 use super::state::Segment;
 use super::{Log, Shared, Truncated};
 use crate::error::{ReadError, TruncateError};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::{CHECKPOINT_POSITION, RECORDS_POSITION, SECTOR_LEN};
 use crate::segment::{Segments, Sought};
-use crate::types::{Offset, SizeClass};
+use crate::types::{Level, Offset, SizeClass};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 /// A file is ended when it covers this part of the age, since only whole files are freed.
 const PARTS: u32 = 4;
 
-/// What [`Log::retain`] keeps. A record may go once it is beyond either limit. The default keeps all.
+/// What [`Log::retain`] keeps. A record may go once it is beyond any limit. The default keeps all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retention {
@@ -23,6 +24,8 @@ pub struct Retention {
     pub bytes: Option<u64>,
     /// Keep the records that are younger than this, as [`Log::offset_for_time`] tells their age.
     pub age: Option<Duration>,
+    /// See [`Retention::under_pressure`].
+    pub under_pressure: Option<u64>,
 }
 
 impl Retention {
@@ -37,6 +40,13 @@ impl Retention {
     pub const fn age(self, age: Duration) -> Self {
         Self { age: Some(age), ..self }
     }
+
+    /// While the log's disk is at level soft or worse for lack of bytes, also frees the oldest files until that level would end. The
+    /// newest `bytes` of records are not freed for that.
+    #[must_use]
+    pub const fn under_pressure(self, bytes: u64) -> Self {
+        Self { under_pressure: Some(bytes), ..self }
+    }
 }
 
 impl Log {
@@ -50,25 +60,55 @@ impl Log {
     pub fn retain(&self, retention: Retention) -> Result<Truncated, TruncateError> {
         let log = &self.shared;
         let _one_at_a_time = log.pausing.lock().unwrap_or_else(PoisonError::into_inner);
+        log.lock().retained_bytes = retention.bytes;
         let by_size = retention.bytes.map_or(Offset::ZERO, |bytes| log.newest(bytes));
         let by_age = log.younger_than(retention.age);
         let keep_from = by_size.max(*by_age.as_ref().unwrap_or(&by_size));
         // This comes first, as a new file needs space.
-        let first = log.truncate_before(keep_from)?;
-        by_age?;
-        let Some((id, class)) = log.roll_due(retention, keep_from)? else { return Ok(first) };
-        log.paused(|| {
-            let last = log.lock().segments.back().filter(|last| last.id == id).cloned();
-            Ok(last.map_or(Ok(()), |last| log.roll(&last, class).1)?)
-        })?;
         let mut all = log.truncate_before(keep_from)?;
-        all.segments_freed += first.segments_freed;
-        all.bytes_freed += first.bytes_freed;
-        Ok(all)
+        if by_age.is_ok()
+            && let Some((id, class)) = log.roll_due(retention, keep_from)?
+        {
+            log.paused(|| {
+                let last = log.lock().segments.back().filter(|last| last.id == id).cloned();
+                Ok(last.map_or(Ok(()), |last| log.roll(&last, class, false).1)?)
+            })?;
+            all = all.and(log.truncate_before(keep_from)?);
+        }
+        if let Some(least) = retention.under_pressure.filter(|_| log.level() > Level::Ok) {
+            // Empty space goes before records do.
+            all.bytes_freed += log.shrink_one();
+            all = all.and(log.truncate_before(log.ending_pressure().min(log.newest(least)))?);
+        }
+        by_age.map(|_| all)
+    }
+}
+
+impl Truncated {
+    fn and(self, later: Self) -> Self {
+        Self {
+            head: later.head,
+            segments_freed: self.segments_freed + later.segments_freed,
+            bytes_freed: self.bytes_freed + later.bytes_freed,
+        }
     }
 }
 
 impl Shared {
+    /// The lowest head that would bring the disk to level ok, or else the base of the last file.
+    fn ending_pressure(&self) -> Offset {
+        let (_, mut missing) = self.source.shortage(self.device);
+        let mut head = Offset::ZERO;
+        for segment in &self.lock().segments {
+            head = segment.base;
+            if missing == 0 {
+                break;
+            }
+            missing = missing.saturating_sub(segment.len());
+        }
+        head
+    }
+
     fn younger_than(self: &Arc<Self>, age: Option<Duration>) -> Result<Offset, TruncateError> {
         let Some(age) = age else { return Ok(Offset::ZERO) };
         let since = self
@@ -87,7 +127,7 @@ impl Shared {
             let state = self.lock();
             (state.segments.clone(), state.durable)
         };
-        if segments.iter().map(|of| of.durable() - RECORDS_POSITION).sum::<u64>() < bytes {
+        if segments.iter().map(|file| file.held()).sum::<u64>() < bytes {
             return Offset::ZERO;
         }
         for segment in segments.iter().rev() {
@@ -95,15 +135,18 @@ impl Shared {
                 break;
             }
             // One that cannot be read counts for nothing, so that no good record goes in its place.
-            (bytes, from) =
-                (bytes.saturating_sub(self.held(segment).unwrap_or(0)), from.min(segment.base));
+            (bytes, from) = (
+                bytes.saturating_sub(self.measure(segment, u64::MAX).unwrap_or(0)),
+                from.min(segment.base),
+            );
         }
         from
     }
 
     /// What its records take. A segment that was sealed before the log was opened counts as full until it is read from its checkpoint on.
-    fn held(self: &Arc<Self>, segment: &Arc<Segment>) -> Option<u64> {
-        if segment.durable() == segment.capacity && !segment.summary().is_measured {
+    /// It is not read if that checkpoint has reached the position `enough`.
+    pub(super) fn measure(self: &Arc<Self>, segment: &Arc<Segment>, enough: u64) -> Option<u64> {
+        if segment.durable() == segment.len() && !segment.summary().is_measured {
             let range = self
                 .range(Sought::Offset(segment.base))
                 .ok()?
@@ -114,11 +157,14 @@ impl Shared {
                 .filter(|of| of.belongs_to(&segment.header()) && of.next <= end);
             let (position, offset) =
                 checkpoint.map_or((RECORDS_POSITION, segment.base), |of| (of.position, of.next));
+            if position >= enough {
+                return Some(segment.held());
+            }
             let end = self.walk(range, Place { offset, position, millis_before: 0 }, end).ok()?;
             segment.durable.store(end.position, Ordering::Release);
             segment.summary().is_measured = true;
         }
-        Some(segment.durable() - RECORDS_POSITION)
+        Some(segment.held())
     }
 
     /// The last file, if it is to be ended, and the class of the next one.
@@ -134,9 +180,10 @@ impl Shared {
         else {
             return Ok(None);
         };
-        let held = last.durable() - RECORDS_POSITION;
+        let held = last.held();
         let is_due = young > last.base || retention.bytes.is_some_and(|most| held >= most);
         let needed = if keep_from >= state.durable { 0 } else { held };
-        Ok(is_due.then(|| (last.id, self.ladder().next(None, needed))))
+        let next = Missing::early(self.ladder().next(None, needed));
+        Ok(is_due.then(|| (last.id, self.class_for(next, &state))))
     }
 }

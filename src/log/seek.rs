@@ -15,6 +15,10 @@ pub(super) struct Summary {
     stamps: Option<Box<Stamps>>,
     /// The end of its records was looked for.
     pub(super) is_measured: bool,
+    /// It was sealed before the log was opened, and nobody has looked for unused space in it.
+    pub(super) may_have_room: bool,
+    /// A cut has dropped records that are still in the file.
+    pub(super) was_cut: bool,
 }
 
 impl Segment {

@@ -340,7 +340,7 @@ impl Shared {
             let millis = times.next().map_or(now, |own| record::MILLIS_MAX.min(*own));
             self.stage_one(state, &mut buffers, new, len, (millis, permit.class()));
         }
-        state.last_append = self.clock.elapsed();
+        (state.last_append, state.last_class) = (self.clock.elapsed(), permit.class());
         self.reserve_ahead(state);
         let seq = state.next_seq - 1;
         let epoch = Arc::clone(&state.epoch);
@@ -434,7 +434,9 @@ impl Shared {
         let file = (reserved.generation, reserved.class, reserved.capacity);
         let segment = self.new_segment(state, file, state.next, state.millis, Origin::Roll);
         state.segments.push_back(Arc::clone(&segment));
-        state.active = Some(Active::new(segment));
+        let written_before =
+            state.active.as_ref().map_or(0, |last| last.written_lately(self.clock.elapsed()));
+        state.active = Some(Active { written_before, ..Active::new(segment) });
         reserved.purpose = purpose;
         state.opening = Some(reserved);
     }
@@ -468,6 +470,8 @@ impl Shared {
             generation,
             class,
             capacity,
+            len: capacity.into(),
+            lacks_blocks: false,
             origin,
             created_millis: self.clock.unix_millis(),
             failed: AtomicBool::new(false),

@@ -3,12 +3,14 @@
 use super::buffer::Buffer;
 use super::gather::Gather;
 use super::index::Bookmark;
+use super::place::{Demand, decayed};
 use super::reserve::Lack;
 use super::reserved::Reserved;
 use super::tail_block::TailBlock;
 use crate::error::{AppendError, CommitError, CommitFailure, DiskError, Outcome, Stopped};
-use crate::format::BLOCK_LEN;
+use crate::format::checkpoint::Checkpoint;
 use crate::format::header::{Header, InUse, Origin};
+use crate::format::{BLOCK_LEN, RECORDS_POSITION};
 use crate::fs::{File, Lock};
 use crate::segment::FileId;
 use crate::types::{Generation, LogId, Offset, SizeClass, WriteClass};
@@ -31,6 +33,10 @@ pub(crate) struct Segment {
     pub(crate) generation: Generation,
     pub(crate) class: SizeClass,
     pub(crate) capacity: u64,
+    /// The file's length: the capacity, unless it was shortened.
+    pub(super) len: AtomicU64,
+    /// It has holes or shares its blocks, so its free part is no room.
+    pub(super) lacks_blocks: bool,
     pub(crate) origin: Origin,
     pub(crate) created_millis: u64,
     /// A write or a sync of it failed: it is never written again, and deleted when it is given up.
@@ -64,8 +70,23 @@ impl Segment {
         }
     }
 
+    /// The checkpoint of a file without records. With it a lost header is damage, and the file before does not pass for the last.
+    pub(super) fn empty_checkpoint(&self) -> Checkpoint {
+        let Self { generation, log, base: next, previous_millis: millis, .. } = *self;
+        Checkpoint { generation, log, position: RECORDS_POSITION, next, millis }
+    }
+
     pub(crate) fn durable(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.len.load(Ordering::Acquire)
+    }
+
+    /// What its records take.
+    pub(super) fn held(&self) -> u64 {
+        self.durable().saturating_sub(RECORDS_POSITION)
     }
 
     pub(crate) fn is_committed(&self) -> bool {
@@ -128,6 +149,8 @@ pub(crate) struct Active {
     pub(crate) early_from: u64,
     /// When the first record was staged in it in this life, and where that was.
     pub(crate) begun: Option<(Duration, u64)>,
+    /// What the log had written lately when it began this file.
+    pub(super) written_before: u64,
 }
 
 impl Active {
@@ -148,7 +171,15 @@ impl Active {
             checkpointing: true,
             early_from,
             begun: None,
+            written_before: 0,
         }
+    }
+
+    /// About what the log has written in the last minute, if this file is full by `now`.
+    pub(super) fn written_lately(&self, now: Duration) -> u64 {
+        self.begun.map_or(0, |(since, from)| {
+            decayed(self.written_before + self.segment.capacity - from, now.saturating_sub(since))
+        })
     }
 
     /// How long the room that is left lasts at the rate at which the file was filled so far; `now` as in `begun`.
@@ -257,6 +288,14 @@ pub(crate) struct State {
     pub(crate) opening: Option<Reserved>,
     /// What the worker is asked to reserve.
     pub(crate) wanted: Option<Lack>,
+    /// The last limit on size that [`Log::retain`](super::Log::retain) was given.
+    pub(super) retained_bytes: Option<u64>,
+    /// The class of the last append.
+    pub(super) last_class: WriteClass,
+    /// It was cut in this life, so a file may have to be shortened.
+    pub(super) was_cut: bool,
+    /// No file is shrunk before, as that has failed.
+    pub(super) shrink_at: Duration,
     /// How many files were taken, in this life.
     pub(crate) taken: u64,
     /// How often the worker has prepared, and what the last time ended in: for writes of a class, or for all.
@@ -280,8 +319,24 @@ pub(crate) struct State {
 impl State {
     /// The class of the file that records are staged for, and the bytes that it has left.
     pub(crate) fn space_left(&self) -> Option<(SizeClass, u64)> {
-        let active = self.active.as_ref()?;
-        Some((active.segment.class, active.segment.capacity - active.staged))
+        let Active { segment, staged, .. } = self.active.as_ref()?;
+        Some((segment.class, if segment.lacks_blocks { 0 } else { segment.capacity - staged }))
+    }
+
+    /// What its records take.
+    pub(super) fn held(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.held()).sum()
+    }
+
+    /// What decides the size of its next file.
+    pub(super) fn demand(&self, is_short: bool, now: Duration) -> Demand {
+        if is_short {
+            return Demand::short(self.held());
+        }
+        // A log that was shrunk must not take a large file as soon as that has ended the pressure.
+        let whole = self.segments.iter().rev().take_while(|file| file.len() == file.capacity);
+        let lately = self.active.as_ref().map_or(0, |active| active.written_lately(now));
+        Demand::at_ok(self.held(), whole.map(|file| file.held()).sum(), lately, self.retained_bytes)
     }
 
     /// Whether the next record that fits goes into `chunk`.

@@ -7,8 +7,10 @@
 use super::Shared;
 use super::state::{Active, Segment, State, Status};
 use crate::error::{DiskError, Outcome};
+use crate::format::CHECKPOINT_POSITION;
 use crate::format::header::Origin;
 use crate::format::name::segment_file;
+use crate::fs::Write;
 use crate::segment::{Access, Reuse, Spare, Want, install};
 use crate::types::{SizeClass, WriteClass};
 use std::sync::atomic::Ordering;
@@ -41,7 +43,7 @@ impl Shared {
         state.leader = true;
         state.status = Status::Healing;
         drop(state);
-        let (mut state, result) = self.roll(&large, SizeClass::Tiny);
+        let (mut state, result) = self.roll(&large, SizeClass::Tiny, false);
         if state.segments.back().is_some_and(|last| last.id != large.id) && result.is_ok() {
             while state.segments.len() > 1 {
                 self.retire_oldest(&mut state);
@@ -55,10 +57,13 @@ impl Shared {
     }
 
     /// Lets the log go on in an empty file, if one is to be had. The caller leads, and nothing is staged.
+    ///
+    /// With `may_borrow` that can be a reserved file, but only the first: another program may take the space that is to pay it back.
     pub(super) fn roll<'a>(
         self: &'a Arc<Self>,
         large: &Arc<Segment>,
         class: SizeClass,
+        may_borrow: bool,
     ) -> (MutexGuard<'a, State>, Result<(), DiskError>) {
         let go_on = || {
             let mut state = self.lock();
@@ -69,10 +74,11 @@ impl Shared {
         let purpose =
             if class == SizeClass::Tiny { WriteClass::Recovery } else { WriteClass::Publish };
         let want = Want { class, room: 0, purpose, dir: self.dir.as_path() };
+        let may_borrow = may_borrow && self.source.is_reserve_whole();
         // None to be had: the large one stays, and is in nobody's way.
         let Ok(spare) = self.source.take(&want) else { return (go_on(), Ok(())) };
         // Those are for what cannot wait.
-        if spare.kept_back {
+        if spare.kept_back && !may_borrow {
             self.source.give_back(spare);
             return (go_on(), Ok(()));
         }
@@ -85,8 +91,17 @@ impl Shared {
         let spares = self.source.spares_dir();
         // It frees space only later: no spare is deleted for its name.
         let rename = |to: &std::path::Path| self.fs.rename(&spare.path, to);
-        match install(&*self.fs, &spare, &segment.header(), &[], [&self.dir, spares], &name, rename)
-        {
+        let checkpoint = segment.empty_checkpoint().encode();
+        let vouch = [Write { position: CHECKPOINT_POSITION, bytes: &checkpoint }];
+        match install(
+            &*self.fs,
+            &spare,
+            &segment.header(),
+            &vouch,
+            [&self.dir, spares],
+            &name,
+            rename,
+        ) {
             Ok(_) => (self.take_over(&segment, &spare), Ok(())),
             Err(error) => {
                 if error.raw_os_error() == Some(libc::EXDEV) {

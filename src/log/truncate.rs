@@ -12,8 +12,8 @@ impl Shared {
     /// Bytes of truncated files that take space all the same, as readers have them open.
     pub(crate) fn pinned_bytes(&self) -> u64 {
         let state = self.lock();
-        let pinned = state.pinned.iter().filter_map(Weak::upgrade).map(|segment| segment.capacity);
-        pinned.chain(state.retired.iter().map(|segment| segment.capacity)).sum()
+        let pinned = state.pinned.iter().filter_map(Weak::upgrade).map(|segment| segment.len());
+        pinned.chain(state.retired.iter().map(|segment| segment.len())).sum()
     }
 
     /// Where those files of a closed log begin that may serve again: nobody reads them, and no write to them has failed.
@@ -53,14 +53,14 @@ impl Shared {
         Ok(Truncated { head, segments_freed, bytes_freed })
     }
 
-    /// Gives the size of its file.
+    /// Gives the space that comes back now: none while a reader is in the file.
     pub(super) fn retire_oldest(&self, state: &mut State) -> u64 {
         let Some(segment) = state.segments.pop_front() else { return 0 };
         self.files.forget(segment.id);
         self.indexes.forget(segment.id);
-        let capacity = segment.capacity;
+        let freed = if Arc::strong_count(&segment) == 1 { segment.len() } else { 0 };
         state.retired.push_back(segment);
-        capacity
+        freed
     }
 
     /// Gives up what was truncated, oldest first. The last one of it waits for the readers that have it open, to serve

@@ -11,6 +11,7 @@ mod private;
 mod stats;
 mod threads;
 mod timer;
+mod turn;
 
 pub use board::{Attention, PressureChanges};
 pub use builder::NodeBuilder;
@@ -39,10 +40,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use threads::Guard;
-
-/// How many idle logs get their checkpoint in one turn of the worker, so that a sync of theirs does not stand before
-/// those of busy logs.
-const CHECKPOINTS_A_TURN: usize = 16;
 
 type Slot = Arc<Mutex<Option<Log>>>;
 
@@ -148,72 +145,6 @@ impl Inner {
         let slots: Vec<Slot> = self.slots().values().cloned().collect();
         // A log that is being opened now needs nothing of the worker yet.
         slots.iter().filter_map(|slot| slot.try_lock().ok()?.clone()).collect()
-    }
-
-    /// One turn of the worker: checkpoints of idle logs, files whose last reader has left, the trash.
-    #[inline(never)]
-    fn take_turn(&self) {
-        let names = Vec::from_iter(std::mem::take(&mut *self.hub.in_use()));
-        let from = self.turn.load(Ordering::Relaxed) % names.len().max(1);
-        let (mut left, mut again) = (CHECKPOINTS_A_TURN, Vec::new());
-        for (at, name) in names[from..].iter().chain(&names[..from]).enumerate() {
-            let Some(slot) = self.slots().get(name).cloned() else { continue };
-            // A log that is being opened needs nothing of the worker yet.
-            let Some(log) = slot.try_lock().ok().filter(|_| left > 0).map(|log| log.clone()) else {
-                again.push(name.clone());
-                continue;
-            };
-            drop(slot);
-            let Some(log) = log else { continue };
-            let shared = log.shared();
-            if shared.wants_checkpoint(self.options.idle_checkpoint) {
-                if let Err(error) = shared.checkpoint() {
-                    tracing::warn!(log = %log.name(), %error, "a checkpoint cannot be written");
-                }
-                left = left.saturating_sub(1);
-            }
-            if shared.wants_swap(self.options.idle_checkpoint) {
-                if let Err(error) = shared.swap_for_tiny(self.options.idle_checkpoint) {
-                    tracing::warn!(log = %log.name(), %error, "an empty large file cannot be replaced with a tiny one");
-                }
-                left = left.saturating_sub(1);
-            }
-            match shared.give_up_retired() {
-                // Once, and not four times a second for each log.
-                Err(error) if !shared.told_retired.swap(true, Ordering::Relaxed) => {
-                    tracing::warn!(log = %log.name(), %error, "truncated files cannot be removed");
-                }
-                Err(_) => {}
-                Ok(()) => shared.told_retired.store(false, Ordering::Relaxed),
-            }
-            if left == 0 {
-                self.turn.store(from + at + 1, Ordering::Relaxed);
-            }
-            if !shared.rest() {
-                again.push(name.clone());
-            }
-        }
-        self.hub.in_use().extend(again);
-        for dir in &self.dirs {
-            if dir.has_ballast {
-                self.fs.keep_ballast(&dir.path);
-            }
-            if let Err(error) = dir.empty_trash(&*self.fs) {
-                tracing::warn!(%error, "the trash cannot be emptied");
-            }
-        }
-        // A sample that does not come grows old by itself.
-        self.watch.set_buffers(self.buffers.bytes());
-        self.watch.look();
-        *self.turned_at.lock().unwrap_or_else(PoisonError::into_inner) = self.clock.elapsed();
-    }
-
-    /// Takes a turn that requests have put off for too long.
-    fn take_overdue_turn(&self) {
-        let last = *self.turned_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.clock.elapsed() >= last + threads::TURN {
-            self.take_turn();
-        }
     }
 
     /// Starts the thread that samples a device. Nobody waits for its end: it may hang in a call for as long as the device

@@ -39,6 +39,8 @@ pub(super) struct Disk {
     pub(super) monitor: Arc<DiskMonitor>,
     /// The level that was told last, as its number.
     told: AtomicU8,
+    /// The level by bytes that the worker saw last, as its number.
+    seen: AtomicU8,
     /// A sample is wanted before its time.
     wanted: Mutex<bool>,
     bell: Condvar,
@@ -195,6 +197,7 @@ impl Watch {
         let disk = Arc::new(Disk {
             monitor: Arc::new(DiskMonitor::new(fs, dir, device, clock, main_file, &self.limits())),
             told: AtomicU8::new(Level::Ok as u8),
+            seen: AtomicU8::new(Level::Ok as u8),
             wanted: Mutex::default(),
             bell: Condvar::new(),
             sampled: Mutex::default(),
@@ -214,6 +217,15 @@ impl Watch {
         disk.monitor.set_limits(&self.limits());
         self.look();
         Ok(disk)
+    }
+
+    /// Whether a disk is short of bytes, and had another level at the last call.
+    pub(super) fn shortage_has_changed(&self) -> bool {
+        self.disks().iter().fold(false, |changed, disk| {
+            let (level, _) = disk.monitor.shortage();
+            let seen = disk.seen.swap(level as u8, Ordering::Relaxed);
+            changed || level > Level::Ok && seen != level as u8
+        })
     }
 
     /// The gate of a log on `disk`.
@@ -452,6 +464,11 @@ impl Ledger for Watch {
         let gauge = self.disk(device).map(|disk| disk.monitor.gauge(self.clock.elapsed()));
         let short = gauge.is_some_and(|gauge| gauge.level >= Level::Soft && self.has_effect());
         short && !planted::is(Fault::SparesKeptWhenShort)
+    }
+
+    fn shortage(&self, device: u64) -> (Level, u64) {
+        let disk = self.disk(device).filter(|_| self.has_effect());
+        disk.map_or((Level::Ok, 0), |disk| disk.monitor.shortage())
     }
 
     fn freed(&self, device: u64, bytes: u64, what: Freed) {

@@ -12,18 +12,18 @@ use std::path::PathBuf;
 const NAME: &str = "log";
 
 impl NodeOptions {
-    /// For a log that has a node to itself: few threads and descriptors, and nothing kept back.
+    /// For a log that has a node to itself: few threads and descriptors, and a reserve of only 1 MiB.
     #[must_use]
     pub fn private() -> Self {
         let mut limits = Limits::default();
-        // Nobody else needs them.
-        limits.pool.kept_back = Size(0);
+        // `reset` and `truncate_from` need a file before they free any.
+        limits.pool.kept_back = Size(1 << 20);
         Self { committers: 1, recovery_threads: 1, open_files: 64, limits, ..Self::default() }
     }
 }
 
 /// A log without a node that others share: it has a data directory to itself, laid out as any other, and a spare pool of
-/// its own, which keeps nothing back. It can be used wherever a [`Log`] can.
+/// its own. It can be used wherever a [`Log`] can.
 #[derive(Clone, Debug)]
 pub struct PrivateLog {
     log: Log,

@@ -202,7 +202,8 @@ impl DeviceState {
 
     /// How many files the limits keep back in one data directory.
     pub(super) fn least_kept_back(&self, at: usize) -> u64 {
-        let files = self.allowance(at).kept_back / self.books[at].sizes.tiny;
+        let bytes = self.allowance(at).kept_back;
+        let files = (bytes / self.books[at].sizes.tiny).max(u64::from(bytes > 0));
         files.min(self.kept_back_files()) / (self.open_books().count() as u64).max(1)
     }
 

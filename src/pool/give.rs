@@ -27,7 +27,11 @@ impl Shelf {
         {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let size = header.as_ref().map_or(0, |header| header.capacity);
+        let size = match &header {
+            Ok(header) => header.capacity,
+            Err(Unfit::Short(len)) => *len,
+            Err(_) => 0,
+        };
         let is_main = header.as_ref().is_ok_and(|header| header.class == SizeClass::Main);
         if is_main && !planted::is(Fault::SmallSparesKeepMainOut) {
             self.make_way();
@@ -96,6 +100,7 @@ impl Shelf {
                 (_, Some(class)) => *book.coming.of_mut(class) += 1,
                 (Ok(_), None) => book.counters.deleted_over_budget += 1,
                 (Err(Unfit::LastGeneration), None) => book.counters.deleted_last_generation += 1,
+                (Err(Unfit::Short(_)), None) => book.counters.deleted_released += 1,
                 (Err(_), None) => book.counters.deleted_unfit += 1,
             }
             kept

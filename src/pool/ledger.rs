@@ -2,7 +2,7 @@
 //! became of it.
 
 use crate::permit::Limited;
-use crate::types::WriteClass;
+use crate::types::{Level, WriteClass};
 use std::fmt::Debug;
 use std::io;
 
@@ -36,6 +36,9 @@ pub(crate) trait Ledger: Debug + Send + Sync {
 
     /// Whether the device is so short of space that it has none for spares.
     fn is_short(&self, device: u64) -> bool;
+
+    /// The level of the device by bytes alone, and how many must be freed to reach ok.
+    fn shortage(&self, device: u64) -> (Level, u64);
 
     /// A file of `bytes` is about to be deleted. Told before it is: a sample that shows it first would count it twice.
     fn freed(&self, device: u64, bytes: u64, what: Freed);

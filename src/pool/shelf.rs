@@ -25,7 +25,7 @@ use crate::format::name::SEGMENT_SUFFIX;
 use crate::fs::{FileKind, FileSystem, is_pin};
 use crate::planted::{self, Fault};
 use crate::segment::{GivenUp, Reuse, SegmentSource, Spare, TakeError, Want};
-use crate::types::{Generation, SizeClass, WriteClass};
+use crate::types::{Generation, Level, SizeClass, WriteClass};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
@@ -189,6 +189,7 @@ impl Shelf {
             let counters = &mut state.books[self.at].counters;
             match why {
                 Unfit::LastGeneration => counters.deleted_last_generation += 1,
+                Unfit::Short(_) | Unfit::WithoutBlocks => counters.deleted_unfit += 1,
                 Unfit::Unreadable(error) | Unfit::Unopened(error) => {
                     tracing::warn!(path = %path.display(), %error, "deleting a file that cannot be reused");
                     counters.deleted_unfit += 1;
@@ -357,5 +358,19 @@ impl SegmentSource for Shelf {
 
     fn given_up(&self, file: GivenUp) {
         self.take_in(file);
+    }
+
+    fn shortage(&self, device: u64) -> (Level, u64) {
+        self.ledger.shortage(device)
+    }
+
+    fn shortening(&self, device: u64, bytes: u64) {
+        self.ledger.freed(device, bytes, Freed::File);
+    }
+
+    fn is_reserve_whole(&self) -> bool {
+        self.with(|state| {
+            !state.books[self.at].is_reserve_unknown && state.kept_back_missing() == 0
+        })
     }
 }

@@ -14,6 +14,10 @@ use std::path::Path;
 pub(super) enum Unfit {
     /// It was used as often as it can be.
     LastGeneration,
+    /// It was shortened to so many bytes.
+    Short(u64),
+    /// It has holes or shares its blocks, so a write to it may find no space.
+    WithoutBlocks,
     /// It cannot be opened now.
     Unopened(io::Error),
     /// Its header is not valid, or not that of a file of this directory's sizes, or it cannot be read or written. A
@@ -36,13 +40,16 @@ pub(super) struct Stamp {
     pub(super) again: bool,
 }
 
-/// What serves again is of one of the sizes, and whole.
+/// What serves again is of one of the sizes, is whole, and owns its blocks.
 pub(super) fn class_of(
     fs: &dyn FileSystem,
     path: &Path,
     sizes: &ClassSizes,
 ) -> Result<Header, Unfit> {
     let file = fs.open_read(path)?;
+    if !file.owns_blocks() {
+        return Err(Unfit::WithoutBlocks);
+    }
     header_of(&*file, sizes)
 }
 
@@ -63,6 +70,9 @@ fn header_of(file: &dyn File, sizes: &ClassSizes) -> Result<Header, Unfit> {
         |what: String| Unfit::Unreadable(io::Error::new(io::ErrorKind::InvalidData, what));
     let header = Header::parse(&sector[..read]).map_err(|error| invalid(error.to_string()))?;
     let len = file.len()?;
+    if len < header.capacity {
+        return Err(Unfit::Short(len));
+    }
     if header.capacity != sizes.of(header.class) || len != header.capacity {
         return Err(invalid(format!("{len} bytes, its header says {}", header.capacity)));
     }

@@ -24,7 +24,7 @@ impl Shelf {
         if self.is_apart(want.dir) {
             return self
                 .take_fresh(want.dir, want.class, want.purpose)
-                .map_err(|error| self.short(want, error));
+                .or_else(|error| self.take_smaller(want, error));
         }
         let entitled = want.purpose.may_use_kept_back();
         let starved = self.with(|state| {
@@ -48,8 +48,23 @@ impl Shelf {
             Err(TakeError::Disk(error)) if is_no_space(&error) && entitled => {
                 Ok(self.take_any(want, error)?)
             }
-            other => other.map_err(|error| self.short(want, error)),
+            other => other.or_else(|error| self.take_smaller(want, error)),
         }
+    }
+
+    /// Asks again for a file that found no space, in the next smaller class. So only the smallest file that would serve raises the level.
+    fn take_smaller(&self, want: &Want<'_>, error: TakeError) -> Result<Spare, TakeError> {
+        let Some(class) = want.class.down().filter(|class| self.sizes.room(*class) >= want.room)
+        else {
+            return Err(self.short(want, error));
+        };
+        match &error {
+            TakeError::Limited(_) => {}
+            // That holds the disk at level hard, until any file can be made.
+            TakeError::Disk(error) if is_no_space(error) && self.try_room() => {}
+            TakeError::Disk(_) => return Err(error),
+        }
+        self.take_spare(&Want { class, ..*want })
     }
 
     /// Tells that a file was refused to somebody. What is only to be there early nobody misses yet.
@@ -96,13 +111,11 @@ impl Shelf {
     }
 
     /// Makes a tiny file, to see whether there is room again.
-    pub(super) fn try_room(&self) {
-        match self.make(&self.dir, SizeClass::Tiny, WriteClass::Recovery) {
-            Ok(spare) => self.put_in(&spare.path, spare.class),
-            Err(error) => {
-                tracing::debug!(dir = %self.dir.display(), %error, "there is still no room");
-            }
-        }
+    pub(super) fn try_room(&self) -> bool {
+        self.make(&self.dir, SizeClass::Tiny, WriteClass::Recovery)
+            .map(|spare| self.put_in(&spare.path, spare.class))
+            .inspect_err(|error| tracing::debug!(dir = %self.dir.display(), %error, "there is still no room"))
+            .is_ok()
     }
 
     /// The same for one that stands in a log's directory: it leaves as a file does that the log gives up, stamped again

@@ -3,7 +3,7 @@
 use crate::format::layout::ClassSizes;
 use crate::fs::File;
 use crate::permit::Limited;
-use crate::types::{Generation, SizeClass, WriteClass};
+use crate::types::{Generation, Level, SizeClass, WriteClass};
 use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -125,4 +125,20 @@ pub trait SegmentSource: Debug + Send + Sync {
 
     /// One of those syncs failed: the file is deleted.
     fn lost(&self, file: GivenUp);
+
+    /// The level of a device by bytes alone, and how many must be freed to reach ok. Does not block.
+    #[doc(hidden)]
+    fn shortage(&self, _device: u64) -> (Level, u64) {
+        (Level::Ok, 0)
+    }
+
+    /// A log is about to shorten a file by so many bytes.
+    #[doc(hidden)]
+    fn shortening(&self, _device: u64, _bytes: u64) {}
+
+    /// Whether all reserved files are there.
+    #[doc(hidden)]
+    fn is_reserve_whole(&self) -> bool {
+        false
+    }
 }

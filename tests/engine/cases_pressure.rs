@@ -126,6 +126,8 @@ fn case_A5_what_frees_space_goes_on_at_every_level_and_at_0_bytes() {
             publish(log, WriteClass::Publish, 4_000).unwrap();
         }
     }
+    // The logs give their unused space back, and the samples catch up with that.
+    (0..20).for_each(|_| _ = machine.at(&node, 14));
     for (at, free) in [14, 5, 2, 0].into_iter().enumerate() {
         let level = machine.at(&node, free);
         assert_eq!(level, Level::ALL[(at + 1).min(3)]);

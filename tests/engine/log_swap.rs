@@ -43,10 +43,9 @@ fn open(node: &Node) -> Log {
     node.open_log(&LogName::new("quiet").unwrap(), LogOptions::default()).unwrap()
 }
 
-fn append(log: &Log, count: u64) {
-    for _ in 0..count {
-        log.publish(WriteClass::Publish, &[NewRecord::new(&[7; 4000])]).unwrap();
-    }
+/// In one batch, so that 60 records reach a main file.
+fn append(log: &Log, count: usize) {
+    log.publish(WriteClass::Publish, &vec![NewRecord::new(&[7; 4000]); count]).unwrap();
 }
 
 fn classes(log: &Log) -> Vec<SizeClass> {

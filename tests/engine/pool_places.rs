@@ -290,7 +290,7 @@ fn with_two_directories(budget: u32) -> (Machine, Node) {
     machine.options.limits.pool.kept_back = Size(8 * TINY);
     let node = machine.start();
     let giver = open(&node, "giver");
-    (0..100).for_each(|_| _ = publish(&giver, WriteClass::Publish, 16_000).unwrap());
+    giver.publish(WriteClass::Publish, &[NewRecord::new(&[7; 16_000]); 100]).unwrap();
     while node.step() {}
     drop((giver, node));
     machine.fs.process_death();

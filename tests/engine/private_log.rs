@@ -16,7 +16,7 @@ fn append(log: &PrivateLog, count: u64) {
 }
 
 #[test]
-fn a_private_log_reuses_its_files_and_keeps_nothing_back() {
+fn a_private_log_reuses_its_files_and_reserves_little() {
     let dir = tempfile::tempdir().unwrap();
     let log = PrivateLog::open(dir.path(), options()).unwrap();
     for round in 1..20 {
@@ -26,7 +26,7 @@ fn a_private_log_reuses_its_files_and_keeps_nothing_back() {
     }
     let stats = log.node().stats().pools.remove(0);
     assert!(stats.given_up > 0 && stats.taken_reused > 0, "{stats:?}");
-    assert_eq!((stats.kept_back_bytes, stats.kept_back_missing), (0, 0));
+    assert_eq!(stats.kept_back_bytes + stats.kept_back_missing, 1 << 20);
     log.close().unwrap();
     let log = PrivateLog::open(dir.path(), options()).unwrap();
     assert_eq!(log.durable(), Offset(19 * 50));

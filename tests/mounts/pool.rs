@@ -1,6 +1,7 @@
 //! The spare pool on real file systems, each in a small mount of its own.
 
 mod apart;
+mod copies;
 mod dirs;
 mod full;
 mod full_btrfs;

@@ -14,11 +14,12 @@ use super::{OsFile, Space, file_type, open_fd, refuse_irregular, retry};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, OFlag, fallocate};
 use nix::sys::stat::SFlag;
-use nix::sys::statfs::{FsType, fstatfs};
+use nix::sys::statfs::{FsType, TMPFS_MAGIC, fstatfs};
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// `nix` lacks it for musl.
@@ -33,6 +34,18 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
         // What file systems and kernels without it say; all three get the kind `Unsupported`.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => Err(Errno::EOPNOTSUPP.into()),
         other => Ok(other?),
+    }
+}
+
+pub(super) fn owns_blocks(file: &File) -> bool {
+    let Ok(found) = file.metadata() else { return true };
+    match ioctl::has_own_extents(file, found.len()) {
+        Ok(has_own) => has_own && !ioctl::copies_on_write(file),
+        // Elsewhere, as on ZFS, compression makes new files smaller than their length too.
+        Err(_) => {
+            found.blocks() * 512 >= found.len()
+                || !fstatfs(file).is_ok_and(|system| system.filesystem_type() == TMPFS_MAGIC)
+        }
     }
 }
 

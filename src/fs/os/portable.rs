@@ -40,6 +40,10 @@ pub(super) fn place(_: &File) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
+pub(super) fn owns_blocks(_: &File) -> bool {
+    true
+}
+
 pub(super) fn random(bytes: &mut [u8]) -> io::Result<()> {
     // `libc` lacks it for musl.
     unsafe extern "C" {

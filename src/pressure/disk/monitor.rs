@@ -321,6 +321,18 @@ impl DiskMonitor {
         self.state().no_space
     }
 
+    /// The level by bytes alone, and how many must be freed to reach ok. A late sample or a lack of inodes is no reason to free bytes.
+    pub(crate) fn shortage(&self) -> (Level, u64) {
+        let state = self.state();
+        if state.bytes == Level::Ok && !state.no_space {
+            return (Level::Ok, 0);
+        }
+        let free = state.account.free(self.clock.elapsed()).unwrap_or(0);
+        let missing =
+            state.lines.soft.saturating_add(state.lines.clear + 1).saturating_sub(free).max(1);
+        (if state.no_space { Level::Reserve } else { state.bytes }, missing)
+    }
+
     /// The level now, at [`Clock::elapsed`] `now`. Takes no lock: one load, for each append.
     #[must_use]
     pub fn gauge(&self, now: Duration) -> Gauge {

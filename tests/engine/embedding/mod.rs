@@ -3,6 +3,7 @@
 mod cuts;
 mod handles;
 mod retention;
+mod space;
 mod surroundings;
 mod tasks;
 

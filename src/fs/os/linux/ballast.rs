@@ -19,6 +19,10 @@ pub(in crate::fs::os) fn keep_ballast(dir: &Path) -> bool {
     let is_needed =
         open_fd(dir, OFlag::O_RDONLY | OFlag::O_DIRECTORY).is_ok_and(ioctl::has_parent_pointers);
     if is_needed && let Some(file) = open(dir, OFlag::O_CREAT) {
+        // A copy of it has no blocks to give up.
+        if !super::owns_blocks(&file) {
+            let _ = file.set_len(0);
+        }
         fill(&file);
     }
     is_needed

@@ -12,6 +12,8 @@ const NO_COPY_ON_WRITE: libc::c_int = 0x0080_0000;
 const SYNC: u32 = 0x1;
 /// `FIEMAP_EXTENT_UNKNOWN`, `_DELALLOC`, `_DATA_INLINE`, `_DATA_TAIL`: the address means nothing, or not only this file.
 const NO_PLACE: u32 = 0x2 | 0x4 | 0x200 | 0x400;
+/// `FIEMAP_EXTENT_SHARED`: another file or a snapshot has the same blocks.
+const SHARED: u32 = 0x2000;
 
 /// `struct fiemap` with room for one extent.
 #[repr(C)]
@@ -109,14 +111,37 @@ fn is_refusal(errno: Errno) -> bool {
     )
 }
 
-/// Where the first block is.
-pub(in crate::fs::os) fn place(file: impl AsFd) -> io::Result<Option<u64>> {
-    let mut map = Fiemap { length: 1, flags: SYNC, room: 1, ..Fiemap::default() };
+/// Whether the file is on btrfs without the flag, which a copy does not keep.
+pub(super) fn copies_on_write(file: impl AsFd) -> bool {
+    is_btrfs(&file) && flags(&file).is_ok_and(|flags| flags & NO_COPY_ON_WRITE == 0)
+}
+
+/// Whether extents that only this file has cover its first `len` bytes.
+pub(super) fn has_own_extents(file: impl AsFd, len: u64) -> nix::Result<bool> {
+    let mut start = 0;
+    while start < len {
+        let Fiemap { mapped, extent, .. } = first_extent(&file, start, len - start, 0)?;
+        let covered = extent.logical..extent.logical.saturating_add(extent.length);
+        if mapped == 0 || !covered.contains(&start) || extent.flags & SHARED != 0 {
+            return Ok(false);
+        }
+        start = covered.end;
+    }
+    Ok(true)
+}
+
+fn first_extent(file: impl AsFd, start: u64, length: u64, flags: u32) -> nix::Result<Fiemap> {
+    let mut map = Fiemap { start, length, flags, room: 1, ..Fiemap::default() };
     let fd = file.as_fd().as_raw_fd();
     // SAFETY: `fd` is open for the whole call, and the kernel writes the head and at most the one extent there is room for.
-    let asked = retry(|| Errno::result(unsafe { libc::ioctl(fd, FIEMAP, &mut map) }));
-    match asked {
-        Ok(_) => Ok(place_in(&map)),
+    retry(|| Errno::result(unsafe { libc::ioctl(fd, FIEMAP, &mut map) }))?;
+    Ok(map)
+}
+
+/// Where the first block is.
+pub(in crate::fs::os) fn place(file: impl AsFd) -> io::Result<Option<u64>> {
+    match first_extent(file, 0, 1, SYNC) {
+        Ok(map) => Ok(place_in(&map)),
         // EBADR: it cannot sync first.
         Err(Errno::EOPNOTSUPP | Errno::ENOTTY | Errno::ENOSYS | Errno::EBADR) => Ok(None),
         Err(errno) => Err(errno.into()),

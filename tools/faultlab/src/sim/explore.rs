@@ -204,6 +204,7 @@ pub fn settle(world: &mut World) {
     // The disk had to do for recovery; new files need room.
     world.fs.set_capacity(None);
     world.fs.set_space(None);
+    super::weather::clears(world);
     for log in world.oracle.names() {
         world.open(&log);
         assert!(world.append(&log, &[512]), "log {log} takes no append");

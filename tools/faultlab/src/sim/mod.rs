@@ -24,6 +24,7 @@ pub mod rules;
 pub mod scripts;
 pub mod shown;
 pub mod shrink;
+pub mod space;
 pub mod spares;
 pub mod weather;
 pub mod world;
@@ -34,7 +35,7 @@ use explore::Plan;
 
 /// Every plan.
 pub fn all() -> impl Iterator<Item = &'static Plan> {
-    scripts::PLANS.iter().chain(pool::PLANS).chain(cuts::PLANS)
+    scripts::PLANS.iter().chain(pool::PLANS).chain(cuts::PLANS).chain(space::PLANS)
 }
 
 /// The plan of this name, if there is one.
@@ -152,4 +153,6 @@ plans! {
     reset_back
     reset_of_a_new_log
     retain
+    shrink
+    shrink_on_a_full_disk
 }

@@ -7,7 +7,7 @@ use super::checks;
 use super::commits::CommitPath;
 use super::explore::{Effort, explore};
 use super::lives::{self, Met, Run};
-use super::{plan, pressure, reuse, rules};
+use super::{plan, pressure, reuse, rules, space};
 use plimsoll::planted::{self, Fault};
 
 /// Whether this build can switch a fault on.
@@ -249,6 +249,9 @@ planted! {
     planted_cut_renamed_early_is_caught: CutRenamedBeforeRemovalIsSynced, By::Plan("cut");
     planted_cut_rename_not_synced_is_caught: CutRenameNotSynced, By::Plan("cut_twice");
     planted_reset_named_as_cut_is_caught: ResetNamedAsCut, By::Plan("reset_forwards");
+    planted_shortened_before_roll_is_caught: ShortenedBeforeRoll, By::Plan("shrink");
+    planted_unused_space_kept_is_caught: UnusedSpaceKept,
+        By::Check("files_fit_their_records", space::files_fit_their_records);
     planted_delete_without_sync_is_caught: DeleteWithoutSync, By::Plan("delete");
     planted_stamped_before_names_are_synced_is_caught: StampedBeforeNamesAreSynced,
         By::Plan("pool_give_up_fails");

@@ -517,6 +517,7 @@ pub fn only_reuse() -> NodeOptions {
 
 pub(super) fn existing() -> LogOptions {
     let mut options = LogOptions::default();
-    options.create = false;
+    // No crash leaves the newest file short.
+    (options.create, options.refuse_cut) = (false, true);
     options
 }

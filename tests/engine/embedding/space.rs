@@ -1,0 +1,203 @@
+//! Files fit what their logs hold.
+
+use super::*;
+use plimsoll::fs::FileSystem;
+use plimsoll::types::SizeClass;
+use plimsoll::{Level, Retention};
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+const MIB: u64 = 1 << 20;
+const TINY: u64 = 64 << 10;
+
+/// 64 MiB: soft begins at 25.6 MiB free and ends at 27.6, and hard begins at 12.8.
+struct Disk {
+    fs: SimFileSystem,
+    clock: Arc<ManualClock>,
+    node: Node,
+}
+
+impl Disk {
+    fn new(options: NodeOptions) -> Self {
+        let (fs, clock) = (SimFileSystem::new(1), Arc::new(ManualClock::new(DAY)));
+        fs.set_capacity(Some(64 * MIB));
+        let node = on(&fs).options(options).clock(clock.clone()).without_threads().open().unwrap();
+        fs.create("/other".as_ref()).unwrap();
+        let disk = Self { fs, clock, node };
+        disk.pass(1);
+        disk
+    }
+
+    /// Another program takes all but so much.
+    fn leave(&self, bytes: u64) {
+        let other = self.fs.open_write("/other".as_ref()).unwrap();
+        other.allocate(other.len().unwrap() + 64 * MIB - self.fs.used() - bytes).unwrap();
+    }
+
+    fn pass(&self, seconds: u64) {
+        for _ in 0..seconds {
+            self.clock.advance(Duration::from_secs(1));
+            while self.node.step() {}
+        }
+    }
+
+    /// A log whose only file is a main one, and nearly empty.
+    fn oversized(&self, name: &str) -> Log {
+        let log = open(&self.node, name);
+        put(&log, 1, &vec![1; 130_000]);
+        assert_eq!(log.bytes().on_disk, MIB);
+        log
+    }
+}
+
+#[test]
+fn idle_logs_give_back_just_enough_to_end_the_pressure() {
+    let disk = Disk::new(options());
+    let logs = Vec::from_iter((0..30).map(|nth| disk.oversized(&format!("log{nth}"))));
+    disk.pass(20);
+    let shrunk = || logs.iter().filter(|log| log.bytes().on_disk < MIB).count();
+    assert_eq!(shrunk(), 0);
+    disk.leave(12 * MIB);
+    disk.pass(3);
+    assert_eq!((disk.node.pressure().level, shrunk()), (Level::Ok, 20));
+    for log in &logs {
+        let before = log.bytes().on_disk;
+        disk.node.close_log(log.name()).unwrap();
+        let log = open(&disk.node, log.name().as_str());
+        assert_eq!(
+            (log.bytes().on_disk, log.last().unwrap().unwrap().payload.len()),
+            (before, 130_000)
+        );
+    }
+}
+
+#[test]
+fn a_program_that_takes_all_freed_space_costs_the_reserve_one_file() {
+    let disk = Disk::new(NodeOptions::default());
+    let logs = Vec::from_iter((0..10).map(|nth| disk.oversized(&format!("log{nth}"))));
+    logs[0].publish(WriteClass::Acknowledge, &[NewRecord::new(b"ack")]).unwrap();
+    let whole = disk.node.reserve(0).held;
+    disk.fs.set_capacity(Some(0));
+    disk.fs.set_space(Some(plimsoll::fs::Space { total: 64 * MIB, ..Default::default() }));
+    disk.pass(30);
+    assert_eq!(disk.node.reserve(0).held, whole - TINY);
+    assert!(logs[0].room() > MIB / 2, "acknowledgements have lost their room");
+}
+
+#[test]
+fn a_smaller_file_is_tried_before_a_publish_is_refused() {
+    let disk = Disk::new(options());
+    let log = open(&disk.node, "a");
+    (0..10).for_each(|_| _ = put(&log, 1, &vec![1; 1_040_000]));
+    disk.leave(disk.node.pressure().disks[0].thresholds.hard + MIB / 2);
+    disk.pass(1);
+    put(&log, 1, &[1; 4_000]);
+    assert_eq!(disk.node.pressure().level, Level::Soft);
+    assert_eq!(log.segments().pop().unwrap().class, SizeClass::Small);
+}
+
+#[test]
+fn a_fast_log_takes_no_file_larger_than_it_retains() {
+    let disk = Disk::new(options());
+    let log = open(&disk.node, "a");
+    for _ in 0..400 {
+        put(&log, 10, &[1; 992]);
+        log.retain(Retention::default().bytes(160 << 10)).unwrap();
+        assert!(log.bytes().on_disk <= 6 * TINY, "{:?}", log.segments());
+    }
+}
+
+#[test]
+fn retention_follows_the_disk_as_far_as_it_may() {
+    let disk = Disk::new(options());
+    let log = open(&disk.node, "a");
+    (0..20).for_each(|_| _ = put(&log, 1, &vec![1; 1_040_000]));
+    let retain = || log.retain(Retention::default().under_pressure(9 * MIB)).unwrap();
+    disk.clock.advance(Duration::from_secs(6));
+    assert_eq!(
+        (disk.node.pressure().level, retain().bytes_freed),
+        (Level::Soft, 0),
+        "an old sample"
+    );
+    disk.leave(24 * MIB);
+    disk.pass(1);
+    assert_eq!(log.retain(Retention::default()).unwrap().bytes_freed, 0);
+    assert_eq!((retain().bytes_freed, retain().bytes_freed), (4 * MIB, 0));
+    disk.pass(6);
+    assert_eq!(disk.node.pressure().level, Level::Ok);
+    disk.leave(0);
+    disk.pass(1);
+    assert_eq!(retain().head, Offset(10));
+}
+
+#[test]
+fn a_file_that_a_reader_is_in_is_not_reported_as_freed() {
+    let disk = Disk::new(options());
+    let log = disk.oversized("a");
+    put(&log, 1, b"second");
+    let mut reader = log.read_from(Offset(0)).unwrap();
+    reader.next().unwrap();
+    let done = log.retain(Retention::default().bytes(0)).unwrap();
+    assert_eq!((done.head, done.bytes_freed, disk.node.stats().pinned_bytes), (Offset(2), 0, MIB));
+}
+
+#[test]
+fn a_cut_shortens_the_file_that_it_seals_once_no_reader_is_in_it() {
+    let disk = Disk::new(options());
+    let logs = ["free", "read"].map(|name| disk.oversized(name));
+    logs.iter().for_each(|log| _ = put(log, 50, &[2; 4_000]));
+    let mut reader = logs[1].read_from(Offset(0)).unwrap();
+    reader.next().unwrap();
+    logs.iter().for_each(|log| log.truncate_from(Offset(1)).unwrap());
+    let first = || logs.each_ref().map(|log| log.segments()[0].capacity);
+    assert_eq!(first(), [136 << 10, MIB]);
+    disk.pass(20);
+    drop(reader);
+    disk.pass(1);
+    assert_eq!(first(), [136 << 10; 2]);
+}
+
+#[test]
+fn a_private_log_is_reset_at_0_bytes_again_and_again() {
+    let disk = Disk::new(NodeOptions::private());
+    let log = disk.oversized("a");
+    for round in 1..30 {
+        disk.leave(0);
+        disk.pass(1);
+        disk.leave(0);
+        log.reset(Offset(round * 100)).unwrap();
+    }
+}
+
+#[test]
+fn files_with_holes_are_neither_reserve_nor_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || {
+        Node::builder(dir.path()).options(NodeOptions::private()).without_threads().open().unwrap()
+    };
+    let node = start();
+    put(&open(&node, "a"), 1, b"first");
+    while node.step() {}
+    if node.reserve(0).held == 0 {
+        return testkit::skip(
+            "files_with_holes_are_neither_reserve_nor_room",
+            "this file system keeps no reserve",
+        );
+    }
+    node.close().unwrap();
+    for file in
+        ["spares", "logs/a"].iter().flat_map(|name| dir.path().join(name).read_dir().unwrap())
+    {
+        let path = file.unwrap().path();
+        let (bytes, sparse) =
+            (std::fs::read(&path).unwrap(), std::fs::File::create(&path).unwrap());
+        sparse.write_all_at(&bytes[..12288], 0).unwrap();
+        sparse.set_len(bytes.len() as u64).unwrap();
+    }
+    let node = start();
+    let log = open(&node, "a");
+    assert_eq!((node.reserve(0).held, log.room()), (0, 0));
+    while node.step() {}
+    assert_eq!((put(&log, 1, b"second"), log.segments().len()), (Offset(1), 2));
+    assert_eq!(node.reserve(0).held, MIB);
+}
