@@ -67,6 +67,7 @@ cluster_faults() {
     python3 tools/clusterlab/brokers "$PROGRAM" handovers --rounds 5
     python3 tools/clusterlab/brokers "$PROGRAM" broken-link
     python3 tools/clusterlab/brokers "$PROGRAM" leaving
+    python3 tools/clusterlab/brokers "$PROGRAM" stuck-messages
     python3 tools/clusterlab/brokers "$PROGRAM" throttles --rounds 3 --untimed
 }
 

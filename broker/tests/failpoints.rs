@@ -333,6 +333,17 @@ async fn nobody_waits_for_a_broker_that_hangs_but_who_asked_it() {
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "second tier"]
+fn the_full_disk_test_finds_sealed_files_that_are_not_freed() {
+    use broker_tests::checks::full_disk::{Scale, space};
+    let _alone = fail::FailScenario::setup();
+    fail::cfg("planted_sealed_files_not_freed", "return").unwrap();
+    let found = space::stuck_messages(Scale::SMALL, 20).unwrap_err();
+    assert!(found.contains("files that fit their messages"), "{found}");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "second tier"]
 fn the_full_disk_test_finds_each_planted_fault_of_the_reserve() {
     use broker_tests::checks::full_disk::{Scale, check, growth};
     let _alone = fail::FailScenario::setup();

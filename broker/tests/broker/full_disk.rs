@@ -1,6 +1,6 @@
 //! A full disk never stops a worker, whatever features are in use.
 
-use broker_tests::checks::full_disk::{Scale, check, groups, growth, large};
+use broker_tests::checks::full_disk::{Scale, check, groups, growth, large, space};
 use std::ops::Range;
 
 /// `BROKER_SEED` plays one seed in their place.
@@ -44,6 +44,17 @@ fn large_messages_that_cannot_be_copied_keep_only_their_volume() {
 #[test]
 fn the_reserve_pays_for_copies_of_large_messages() {
     large::stuck_messages(Scale { disk: 1 << 30, ..Scale::SMALL }, 270_000, 2, 5 << 19).unwrap();
+}
+
+#[test]
+fn queues_with_one_dead_message_leave_the_disk_to_others() {
+    space::stuck_messages(Scale::SMALL, 60).unwrap();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn hundreds_of_queues_with_one_dead_message_leave_the_disk_to_others() {
+    space::stuck_messages(Scale { disk: 256 << 20, ..Scale::SMALL }, 300).unwrap();
 }
 
 #[test]

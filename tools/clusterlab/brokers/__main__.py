@@ -7,7 +7,7 @@
     python3 tools/clusterlab/brokers PROGRAM full-disks [--seconds 60]
     python3 tools/clusterlab/brokers PROGRAM retries [--nodes 1] [--fs xfs] [--disk 300M] [--jobs 90000] [--nacks 1000000]
     python3 tools/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
-    python3 tools/clusterlab/brokers PROGRAM broken-link | leaving
+    python3 tools/clusterlab/brokers PROGRAM broken-link | leaving | stuck-messages
     python3 tools/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
 
 TMPDIR picks the disk. The exit code is 1 if a promise was broken, and 77 without namespaces or mounts. The logs of a failed run stay.
@@ -37,12 +37,13 @@ from lab import Lab
 from leaving import leaving
 from retries import retries
 from small_disk import small_disk
+from stuck import stuck_messages
 from throttles import throttles
 from upgrade import upgrade
 
 SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up, "retries": retries, "leaving": leaving}
 SCENES |= {"full-disks": full_disks, "damage": damage, "handovers": handovers, "broken-link": broken_link, "throttles": throttles}
-SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier, options.seconds)}
+SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier, options.seconds), "stuck-messages": stuck_messages}
 SKIPPED = 77
 
 

@@ -63,6 +63,9 @@ pub(crate) struct Shares {
     /// Bytes of its Raft entries that are not in their logs yet.
     #[serde(default)]
     pub(crate) unwritten: u64,
+    /// Its disk is at level soft or worse.
+    #[serde(default)]
+    pub(super) is_short: bool,
 }
 
 impl Shares {
@@ -78,6 +81,7 @@ impl Shares {
             copies: self.copies.min(other.copies),
             new_work: self.new_work.min(other.new_work),
             unwritten: self.unwritten.max(other.unwritten),
+            is_short: self.is_short || other.is_short,
         }
     }
 
@@ -283,7 +287,7 @@ impl Balance {
         share.saturating_add(self.reserve.disk_free)
     }
 
-    pub(crate) fn shares(&self) -> Shares {
+    pub(crate) fn shares(&self, is_short: bool) -> Shares {
         let [copies, new_work] =
             [Class::Copy, Class::NewWork].map(|class| self.buys(self.share(class, 0)));
         Shares {
@@ -292,6 +296,7 @@ impl Balance {
             copies,
             new_work,
             unwritten: 0,
+            is_short,
         }
     }
 

@@ -11,7 +11,7 @@ pub(crate) use class::{Class, growth, reduced};
 use crate::api::Fault;
 use crate::boot::Time;
 use crate::task::lock;
-use plimsoll::Node;
+use plimsoll::{Level, Node};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -76,6 +76,18 @@ impl Account {
 
     pub(crate) fn is_peer_low(&self) -> bool {
         lock(&self.state).peers.is_some_and(|of| of.is_low)
+    }
+
+    /// Whether this node's disk is at level soft or worse.
+    pub(crate) fn is_short(&self) -> bool {
+        self.node.pressure().disks.iter().any(|disk| disk.level > Level::Ok)
+    }
+
+    /// The same of another node, while no disk is full. That node's files end at other offsets than this one's, so a leader
+    /// frees what it can, even where that frees no file of its own.
+    pub(crate) fn is_peer_short(&self) -> bool {
+        let state = lock(&self.state);
+        state.peers.is_some_and(|peers| peers.is_short) && !self.is_any_full(&state)
     }
 
     pub(crate) fn set_peers(&self, own: Shares, peers: Option<Shares>) {

@@ -101,6 +101,7 @@ impl Reclaimer {
         now: Duration,
     ) {
         self.update_claim(shard);
+        self.truncation.sweep(shard, now);
         self.free(shard, loader, dead_letters);
         self.free_emptied(shard, loader, now);
         self.snapshot(shard);

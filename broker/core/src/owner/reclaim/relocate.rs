@@ -25,7 +25,7 @@ pub(super) const AGAIN: Duration = Duration::from_secs(30);
 const TURN_BYTES: u64 = 8 << 20;
 /// See [`TURN_BYTES`].
 const APPEND_BYTES: u64 = 1 << 20;
-/// Logs that are looked at in one turn.
+/// Logs whose messages are counted in one turn.
 const LOGS_A_TURN: usize = 16;
 /// The most messages that one look counts. It is more than can be worth a copy in a file of the default size.
 const LOOK_MAX: usize = 1 << 18;
@@ -38,9 +38,11 @@ const OVERHEAD: u64 = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct Relocation {
-    /// Logs whose first file is kept by messages below the cursor, and the first of these when there was a look: what is in
+    /// Logs whose first file is kept by messages below the cursor, with the first of these and since when it is: what is in
     /// flight only for a moment is not copied.
-    stuck: BTreeMap<(QueueId, Band), Option<Offset>>,
+    stuck: BTreeMap<(QueueId, Band), Option<(Offset, Duration)>>,
+    /// The next turn goes on behind this log, so that each has its turn.
+    last: Option<(QueueId, Band)>,
     pub(super) busy: bool,
     at: Duration,
     /// Before this all may be freed, once so many journal entries are durable.
@@ -113,6 +115,16 @@ pub(super) fn files(log: &Log) -> Vec<(Offset, u64)> {
     log.segments().iter().map(|view| (view.base, view.capacity)).collect()
 }
 
+/// The same as if the last file were sealed and shortened, as it may be on another replica.
+fn as_sealed(log: &Log) -> Vec<(Offset, u64)> {
+    let (mut files, bytes) = (files(log), log.bytes());
+    if let Some((_, last)) = files.last_mut() {
+        *last = last.saturating_sub(bytes.on_disk.saturating_sub(bytes.held));
+    }
+    files.push((log.durable(), 0));
+    files
+}
+
 pub(super) fn times(level: Level) -> u64 {
     if level > Level::Ok { TIMES_PRESSED } else { TIMES }
 }
@@ -154,24 +166,35 @@ impl Reclaimer {
         if self.tidy_side_log(shard, times) {
             return;
         }
-        let mut later = Vec::new();
-        for _ in 0..LOGS_A_TURN {
-            let Some(((queue, band), seen)) = self.side.stuck.pop_first() else { break };
+        let is_peer_short = shard.shared.account.is_peer_short();
+        let mut logs = Vec::from_iter(self.side.stuck.keys().copied());
+        let looked_at = logs.partition_point(|log| Some(*log) <= self.side.last);
+        logs.rotate_left(looked_at);
+        let mut counted = 0;
+        for (queue, band) in logs {
+            if counted == LOGS_A_TURN {
+                break;
+            }
+            self.side.last = Some((queue, band));
+            let seen = self.side.stuck.remove(&(queue, band)).flatten();
             let (Some(state), Some(log)) = (
                 shard.state.queue(queue),
                 shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band)?.own()),
             ) else {
                 continue;
             };
-            let first = keeping(state, band).next().map(|one| one.at);
-            let (files, end) = (files(log), state.taken_to(band));
-            if first.is_none() || files.get(1).is_none_or(|(next, _)| *next > end) {
+            let Some(first) = keeping(state, band).next().map(|one| one.at) else { continue };
+            let (files, end) =
+                (if is_peer_short { as_sealed(log) } else { files(log) }, state.taken_to(band));
+            if files.get(1).is_none_or(|(next, _)| *next > end) {
                 continue;
             }
-            later.push(((queue, band), first));
-            if first != seen {
+            let since = seen.filter(|(at, _)| *at == first).map_or(now, |(_, since)| since);
+            self.side.stuck.insert((queue, band), Some((first, since)));
+            if now < since + EVERY {
                 continue;
             }
+            counted += 1;
             // What is not worth it now may be when there is less space.
             let records = || keeping(state, band).map(|one| as_record(shard, one));
             let count = worth(&files, end, records(), times);
@@ -191,10 +214,13 @@ impl Reclaimer {
                     self.side.busy = true;
                     read_waiting(shard, queue, band, log, waiting);
                 }
+                if pressure.level > Level::Ok || is_peer_short {
+                    // Hundreds of queues may wait for their turn.
+                    self.side.at = now;
+                }
                 break;
             }
         }
-        self.side.stuck.extend(later);
     }
 
     /// Copies the messages that keep the side log's first files to its end.

@@ -27,6 +27,8 @@ const QUIET: Duration = Duration::from_secs(10 * 60);
 const QUIET_PRESSED: Duration = Duration::from_secs(2);
 /// How often these are looked for.
 const EMPTIED_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two looks at all queues while space runs short, for each queue.
+const SWEEP_PAUSE: Duration = Duration::from_millis(5);
 
 /// A log whose messages are all finished, and whose last file is a large one.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +65,8 @@ pub(super) struct Truncation {
     emptied: BTreeMap<(QueueId, Band), Emptied>,
     /// When these are looked at.
     emptied_at: Duration,
+    sweep_at: Duration,
+    was_short: bool,
     running: usize,
 }
 
@@ -74,6 +78,19 @@ impl Truncation {
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
         for band in Band::all() {
             self.logs.remove(&(queue, band));
+        }
+    }
+
+    /// While space runs short the engine seals large files, which can then be freed though nothing has happened in their queues.
+    pub(super) fn sweep(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
+        if now < self.sweep_at || planted!("sealed_files_not_freed") {
+            return;
+        }
+        let queues = u32::try_from(shard.queues.len()).unwrap_or(u32::MAX);
+        self.sweep_at = now + EMPTIED_EVERY.max(SWEEP_PAUSE * queues);
+        let is_short = shard.shared.account.is_short() || shard.shared.account.is_peer_short();
+        if std::mem::replace(&mut self.was_short, is_short) || is_short {
+            shard.dirty.extend(shard.queues.keys());
         }
     }
 
@@ -89,7 +106,9 @@ pub(super) fn worth_skipping(shard: &Shard<impl Sink>) -> u64 {
 }
 
 pub(super) fn quiet(shard: &Shard<impl Sink>) -> Duration {
-    if shard.shared.node.pressure().level > Level::Ok { QUIET_PRESSED } else { QUIET }
+    let is_pressed =
+        shard.shared.node.pressure().level > Level::Ok || shard.shared.account.is_peer_short();
+    if is_pressed { QUIET_PRESSED } else { QUIET }
 }
 
 impl Reclaimer {
@@ -104,6 +123,7 @@ impl Reclaimer {
         let now = shard.time.elapsed();
         let mut again = BTreeSet::new();
         let worth_skipping = worth_skipping(shard);
+        let is_peer_short = shard.shared.account.is_peer_short();
         for queue in std::mem::take(&mut shard.dirty) {
             let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
             else {
@@ -129,7 +149,7 @@ impl Reclaimer {
                     }
                 }
                 let large = segments.last().is_some_and(|view| view.class > SizeClass::Tiny);
-                if floor >= end && large {
+                if floor >= end && (large || is_peer_short && log.head() < end) {
                     let new = Emptied { end, since: now, at: pushed, done: false };
                     let emptied = self.truncation.emptied.entry((queue, band)).or_insert(new);
                     if emptied.end != end {
@@ -187,6 +207,7 @@ impl Reclaimer {
         let due: Vec<_> = due.map(|(log, of)| (*log, of.end)).collect();
         for ((queue, band), end) in due {
             if self.truncation.running >= TRUNCATIONS_MAX {
+                self.truncation.emptied_at = now;
                 return;
             }
             let lane = shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));

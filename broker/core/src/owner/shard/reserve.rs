@@ -79,7 +79,9 @@ impl<D: Sink> Shard<D> {
             (all / PINNED_SHARE + keys.min(all / 2), pinned.max().unwrap_or(0).min(all));
         funds.needs.taken = files
             .iter()
-            .filter(|file| file.class == SizeClass::Tiny)
+            .filter(|file| {
+                file.class == SizeClass::Tiny && file.capacity >= funds.balance.file_size()
+            })
             .map(|file| file.capacity)
             .sum();
         let account = &self.shared.account;

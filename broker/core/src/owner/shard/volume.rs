@@ -46,7 +46,7 @@ impl Volume {
     /// Whether so many more bytes belong into the next one. Only a backlog fills it, since freed files do not count.
     pub(super) fn is_full(&self, more: u64, size: VolumeSize) -> bool {
         let (log, VolumeSize { file, files }) = (&self.log, size);
-        // The engine takes the next file at three quarters of the last. A log's first two files add an eighth.
+        // The engine takes the next file at three quarters of the last. A log's first files are smaller.
         let is_long =
             log.bytes().held + more > files * file - file / 8 && more + file / 4 > log.room();
         match log.durable().0 {

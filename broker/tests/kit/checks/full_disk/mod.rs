@@ -12,6 +12,7 @@ mod replacing;
 mod routes;
 mod run;
 mod running;
+pub mod space;
 
 use backlog::Backlog;
 use run::{HOUR_MS, Run};
