@@ -1,12 +1,16 @@
 //! A log store for openraft. An entry's index is its record's offset, so the store keeps no index, and opens without reading its entries.
 //!
 //! A second log holds the vote and the last purged entry. Only its last record counts.
+//!
+//! openraft cannot purge while an append waits, and stops if one fails. So a full disk must refuse a command before it becomes an
+//! entry: see [`Store::admit`]. Appends are never refused, and may use the engine's reserved files. If those run out too, the node stops.
 
 #![allow(clippy::result_large_err, reason = "the error type is openraft's")]
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, Entry, LogId, RaftLogReader, StorageError, StorageIOError, Vote};
-use plimsoll::error::{PublishError, ReadError};
+use plimsoll::error::ReadError;
+use plimsoll::permit::Decision;
 use plimsoll::{Log, LogOptions, NewRecord, Node, Offset, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;
@@ -20,6 +24,9 @@ type Stored<T> = Result<T, StorageError<u64>>;
 
 /// The records of one append must fit into 2 MiB, but for the last.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Enough for a dozen votes and purges.
+const STATE_ROOM: u64 = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct State {
@@ -47,6 +54,12 @@ impl Store {
         // A crash may have interrupted a purge.
         store.free()?;
         Ok(store)
+    }
+
+    /// Ask before `Raft::client_write`, and pass a delay or a refusal on to the client. On a refusal also trigger a snapshot, so that
+    /// entries are purged. A follower's server asks before it hands new commands to `Raft::append_entries`.
+    pub fn admit(&self, bytes: u64) -> Decision {
+        self.entries.admit(WriteClass::Publish, bytes)
     }
 
     fn state(&self) -> State {
@@ -96,6 +109,10 @@ impl Store {
     }
 
     fn write(&self, entries: &[Entry<Config>]) -> Fallible<()> {
+        // Entries may take the last file, so the state gets its next one first.
+        while self.states.room() < STATE_ROOM {
+            self.save(self.state())?;
+        }
         for run in entries.chunk_by(|one, next| one.log_id.index + 1 == next.log_id.index) {
             // Raft leaves out only entries that a snapshot covers.
             match Offset(run[0].log_id.index) {
@@ -106,12 +123,7 @@ impl Store {
             let records = Vec::from_iter(encoded.iter().map(|entry| NewRecord::new(entry)));
             let largest = encoded.iter().map(Vec::len).max().unwrap_or(1);
             for batch in records.chunks(BATCH_BYTES.div_ceil(largest)) {
-                // An error would stop the node, so a full disk is waited out.
-                while let Err(error) = self.entries.publish(WriteClass::Replicate, batch) {
-                    let PublishError::Limited(refusal) = error else { return Err(error.into()) };
-                    #[allow(clippy::disallowed_methods, reason = "this thread may block")]
-                    std::thread::sleep(refusal.retry_after);
-                }
+                self.entries.publish(WriteClass::Coordination, batch)?;
             }
         }
         Ok(())
