@@ -4,7 +4,7 @@ use crate::output;
 use crate::output::failure::Failure;
 use crate::output::{confirm, numbers};
 use crate::serve::settings::SettingsFile;
-use crate::storage::store;
+use crate::storage::{store, view};
 use clap::Args;
 use plimsoll::{LogName, Node};
 use serde_json::json;
@@ -25,12 +25,20 @@ pub(crate) struct Delete {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    force: store::Force,
+    #[command(flatten)]
     settings: SettingsFile,
 }
 
 impl Delete {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        // Such a log has no messages, and deleting it is how a single broker starts without a lost event log.
+        if !self.log.as_str().starts_with(plimsoll_broker::logs::ENDS)
+            || view::is_of_cluster(&self.dir)
+        {
+            self.force.check_log(&self.dir, &self.log)?;
+        }
         confirm::check(self.yes, format_args!("deleting {}", self.log))?;
         let settings = self.settings.read()?;
         let node = store::open(&self.dir, &settings)?;

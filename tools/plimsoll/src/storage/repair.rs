@@ -4,7 +4,7 @@ use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::storage::inspect::{finding_json, print_finding, verdict};
 use crate::storage::verify::broker;
-use crate::storage::view::Store;
+use crate::storage::view::{Store, is_of_cluster};
 use clap::Args;
 use plimsoll::LogName;
 use plimsoll::clock::SystemClock;
@@ -33,6 +33,8 @@ pub(crate) struct Repair {
     /// Do it
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    force: crate::storage::store::Force,
 }
 
 impl Repair {
@@ -44,6 +46,9 @@ impl Repair {
             store.log_dir(log)?;
         }
         let (plan, kept) = if self.yes {
+            if is_of_cluster(&self.dir) {
+                self.force.require("a cluster's node repairs itself from the other nodes when it runs, and this repair would hide what it has lost")?;
+            }
             crate::storage::store::check_user(&self.dir)?;
             let done = repair::repair(&OsFileSystem, &SystemClock, &self.dir, self.log.as_ref())?;
             (done.plan, Some(done.kept))

@@ -5,11 +5,43 @@ use crate::serve::settings::Settings;
 use plimsoll::error::OpenError;
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::{Log, LogName, LogOptions, Node};
+use plimsoll_broker::logs::{CATALOGUE, DIRECTORY, EVENTS};
 use std::ffi::OsString;
 use std::path::Path;
 
 /// The most similar names that are told.
 const SIMILAR_MAX: usize = 5;
+
+/// The option that lets a command change a broker's logs.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Force {
+    /// Do it even if a broker may lose messages by it, or no longer start
+    #[arg(long)]
+    force: bool,
+}
+
+impl Force {
+    /// Refuses a broker's log. Other programs may keep theirs in the same directory.
+    pub(crate) fn check_log(&self, dir: &Path, log: &LogName) -> Result<(), Failure> {
+        let has = |name: &&str| dir.join("logs").join(name).is_dir();
+        let is_broker =
+            [CATALOGUE, DIRECTORY, EVENTS].iter().any(has) || super::view::is_of_cluster(dir);
+        if !is_broker || !matches!(log.parts().next(), Some("broker" | "cluster")) {
+            return Ok(());
+        }
+        self.require(&format!(
+            "{log} belongs to a broker, which may lose messages or no longer start: use `plimsoll queue` on the running broker"
+        ))
+    }
+
+    /// Refuses for this reason, unless forced.
+    pub(crate) fn require(&self, why: &str) -> Result<(), Failure> {
+        if self.force {
+            return Ok(());
+        }
+        Err(Failure::usage(format!("{why}; --force does it anyway")).with("field", "--force"))
+    }
+}
 
 /// Opens the node of a data directory that must be there.
 pub(crate) fn open(dir: &Path, settings: &Settings) -> Result<Node, Failure> {

@@ -38,12 +38,15 @@ pub(crate) struct Truncate {
     #[arg(long, value_name = "TIME", value_parser = crate::output::duration::parse)]
     keep_for: Option<std::time::Duration>,
     #[command(flatten)]
+    force: store::Force,
+    #[command(flatten)]
     settings: SettingsFile,
 }
 
 impl Truncate {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        self.force.check_log(&self.dir, &self.log)?;
         let settings = self.settings.read()?;
         let node = store::open(&self.dir, &settings)?;
         let result = self.truncate(&node, as_json);

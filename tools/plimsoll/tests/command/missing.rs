@@ -221,8 +221,28 @@ fn the_broker_starts_after_a_repair_of_the_first_idempotency_keys() {
     let (dir, log) = (Dir::new(), "broker/marks/01");
     let data = dir.data();
     served(&data, &["declare jobs"]);
-    support::feed(&format!("append {{}} {log}"), &data, b"first\nsecond\n").exits(0);
+    support::feed(&format!("append {{}} {log} --force"), &data, b"first\nsecond\n").exits(0);
     damage(&data, log, "first");
     assert!(run("repair {} --yes", &data).exits(0).text().contains("offsets 0 to 0"));
     served(&data, &["publish jobs one"]);
+}
+
+#[test]
+fn storage_commands_change_the_logs_of_a_broker_only_by_force() {
+    let (dir, node) = (Dir::new(), Dir::new());
+    served(&dir.data(), &["declare jobs", "publish jobs one"]);
+    run("append {} cluster/meta", &node.data()).exits(0);
+    run("repair {} --yes", &node.data()).exits(2).says(&["repairs itself", "--force"]);
+    run("repair {} --yes --force", &node.data()).exits(0);
+    for (data, log) in
+        [(dir.data(), "broker/queue/0000000000000001/4"), (node.data(), "cluster/meta")]
+    {
+        for command in ["append", "truncate --keep-size 1B", "delete --yes"] {
+            let before = support::remember(&data);
+            run(&format!("{command} {{}} {log}"), &data).exits(2).says(&[log, "--force"]);
+            assert!(before == support::remember(&data));
+            run(&format!("{command} {{}} own"), &data).exits(0);
+            run(&format!("{command} {{}} {log} --force"), &data).exits(0);
+        }
+    }
 }

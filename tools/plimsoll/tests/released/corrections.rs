@@ -13,6 +13,7 @@
 //! | `X-Idempotency-Key` and similar headers | they were ignored, so a retry stored the message twice | `Idempotency-Key` |
 //! | a misspelt `Plimsoll-` header | it was ignored, so a delay or a time to live had no effect | the name that the error suggests |
 //! | fields in the body of `pause`, and of other routes that take none | they were ignored, though the request succeeded | no body, or `{}` |
+//! | `append`, `truncate` or `delete` of a broker's log, and `repair --yes` on a cluster's node | messages were lost, or the broker no longer started | `--force` |
 
 /// A line as the failing test prints it, and the reason: what was wrong, and what its users do now.
 type Corrected = (&'static str, &'static str);

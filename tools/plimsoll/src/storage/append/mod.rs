@@ -72,6 +72,8 @@ pub(crate) struct Append {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
     timeout: Duration,
     #[command(flatten)]
+    force: store::Force,
+    #[command(flatten)]
     settings: SettingsFile,
 }
 
@@ -86,6 +88,7 @@ struct Job<'a> {
 impl Append {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        self.force.check_log(&self.dir, &self.log)?;
         let settings = self.settings.read()?;
         let node = store::open_or_create(&self.dir, &settings)?;
         let result = self.append(&node, as_json);

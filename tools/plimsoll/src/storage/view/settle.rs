@@ -58,6 +58,8 @@ pub(crate) fn recover(store: &Store, names: &[&LogName]) -> Result<Option<Unsett
     for name in names {
         let mut options = LogOptions::default();
         options.create = false;
+        // A recovery would give a short file its length again, and hide the loss from a replica.
+        options.refuse_cut = true;
         // What is wrong with a log is told by the look that follows.
         drop(node.open_log(name, options));
     }
