@@ -7,7 +7,8 @@
     reader.py selftest GOLDEN_DIR
 
 PATH is a segment file, the directory of a log, or a data directory. Exit code:
-0 readable (a torn tail included), 1 damage, 2 wrong usage, 3 cannot be read.
+0 readable (a torn tail included), 1 damage, 2 wrong usage, 3 cannot be read,
+or the log was cut while its records were listed.
 
 Section numbers below are those of storage-format.md. Nothing is ever written,
 no lock is taken, and no symbolic link inside a data directory is followed.
@@ -158,7 +159,7 @@ class Report:
     def exit_code(self):
         if self.has("damage"):
             return EXIT_DAMAGE
-        return EXIT_UNREADABLE if self.has("refused", "unreadable") else EXIT_OK
+        return EXIT_UNREADABLE if self.has("refused", "unreadable", "changed") else EXIT_OK
 
 
 def emit_line(stream, text):
@@ -955,17 +956,24 @@ def is_gone(segment, header):
 
 def is_another(now, header):
     """Whether a header read later is that of another use or another state."""
-    return (isinstance(now, Header)
-            and (now.generation, now.state) != (header.generation, header.state))
+    return isinstance(now, Header) and now != header
 
 
 def report_outcome(report, path, outcome, header, checking):
     """The verdict, and what section 6 says of checkpoints and of short files."""
+    segment = outcome.walk.segment
+    if outcome.verdict not in ("sealed", "gone") and segment.end < header.capacity:
+        # It may have been sealed or cut since the log was listed, and then shortened.
+        _, end = sealing_segment(path, header)
+        if is_gone(segment, header):
+            conclude(outcome, "gone", "the file was given up meanwhile")
+        elif end is not None and header.base <= end <= header.base + outcome.walk.expected:
+            conclude(outcome, "sealed", f"was sealed at offset {end} meanwhile")
     report.add(outcome.verdict, path, outcome_text(outcome, header), outcome.position)
     if outcome.disagreement:
         position, text = outcome.disagreement
         report.add("damage", path, text, position)
-    length = outcome.walk.segment.length
+    length = segment.length
     if checking and length < header.capacity and outcome.verdict not in ("sealed", "gone"):
         report.add("damage", path, f"the file ends here, its header says {header.capacity} bytes", length)
 
@@ -1099,7 +1107,9 @@ def load_log(directory):
         try:
             entry = load_entry(base, path)
         except FileNotFoundError:
-            continue                # given up since the directory was listed
+            if entries:         # the files before it would end in a hole
+                return load_log(directory)
+            continue
         if isinstance(entry.header, HeaderFault) and entry.header.kind == "newer":
             raise Refused(path, entry.header.text)
         entries.append(entry)
@@ -1123,6 +1133,7 @@ class LogReader:
         self.take = take            # take(base, record)
         self.log_ids = [self.segments[0].header.log_id] if self.segments else []
         self.fates = self.judge_files()
+        self.reached = 0            # the offset behind the last record read
 
     def check(self):
         """Judge and read every file, damaged ones included."""
@@ -1135,6 +1146,19 @@ class LogReader:
             self.tell(index, checking=False)
             if self.report.has("damage", "refused", "unreadable"):
                 self.report.add("note", entry.path, "nothing behind this is listed")
+                return
+        if self.segments:
+            self.report_cut()
+
+    def report_cut(self):
+        """Section 6, "looking at a live node": a new file among those read, or in place of one."""
+        directory = os.path.dirname(self.segments[0].path)
+        known = {entry.header for entry in self.segments}
+        end = max(self.reached, self.segments[-1].named_base + 1)
+        for entry in load_log(directory):
+            if entry.is_segment and entry.header not in known and entry.named_base < end:
+                self.report.add("changed", directory, f"the log was cut at offset {entry.named_base}"
+                                " or before while it was read: read it again")
                 return
 
     def judge_files(self):
@@ -1220,6 +1244,7 @@ class LogReader:
             if is_another(read_header(segment), header):
                 raise FileNotFoundError
             outcome = read_segment(segment, header, sealed_at, take)
+            self.reached = header.base + outcome.walk.expected
             report_outcome(self.report, entry.path, outcome, header, checking)
 
 
@@ -1496,18 +1521,20 @@ def check_spare_file(report, path):
 
 
 def sealing_segment(path, header):
-    """The segment behind this one in the same directory, if there is one."""
+    """The file in the same directory that ends this segment, and at which offset; else None twice."""
     base = base_in_name(os.path.basename(path))
     if base is None or base != header.base:
-        return None
-    directory = os.path.dirname(path) or "."
-    for name, other, kind in list_directory(directory):
-        later = base_in_name(name)
-        if kind == "file" and later is not None and later > base:
+        return None, None
+    rows = list_directory(os.path.dirname(path) or ".")
+    for name, other, kind in sorted(rows, key=lambda row: not row[0].endswith(".reset")):
+        cut = cut_in_name(name)
+        later = base_in_name(name) if cut is None else cut
+        if kind == "file" and later is not None and (later > base or cut is not None):
             entry = load_entry(later, other)
             if entry.is_segment:
-                return entry
-    return None
+                is_replaced = later <= base or name.endswith(".reset")
+                return entry, base if is_replaced else entry.header.previous_end
+    return None, None
 
 
 def check_single(report, path, take=None):
@@ -1527,8 +1554,7 @@ def check_in_use(report, segment, header, take):
     if named is not None and named != header.base:
         report.add("note", segment.path, f"its header's base {header.base} is not the one in its name")
     report_gap(report, segment.path, header)
-    following = sealing_segment(segment.path, header)
-    sealed_at = following.header.previous_end if following else None
+    following, sealed_at = sealing_segment(segment.path, header)
     if sealed_at is not None and sealed_at < header.base:
         report.add("damage", following.path, "field previous end: below the base of the segment before", 48)
         return
@@ -1804,7 +1830,7 @@ class SelfTest:
 
     def run(self):
         tests = (self.checksums, self.in_use_files, self.worked, self.spare, self.tails,
-                 self.damages, self.layout, self.node, self.corruptions)
+                 self.damages, self.layout, self.node, self.changes, self.corruptions)
         for test in tests:
             try:
                 test()
@@ -1921,6 +1947,25 @@ class SelfTest:
         _, listed, _ = call(["records", self.path(first), "--json"])
         self.expect("node: a record beyond the sealed end, not listed",
                     alone.walk.expected > listed.count("\n") > 0)
+
+    def changes(self):
+        """The golden node's second file appears, as by a cut, after the log was listed."""
+        for suffix, length in ((".seg", None), (".seg", 9000), (".cut", 9000), (".reset", None)):
+            with tempfile.TemporaryDirectory() as scratch:
+                log = shutil.copytree(self.path("node/logs/orders"), scratch + "/log")
+                first, second = load_log(log)
+                os.rename(second.path, second.path[:-4] + suffix)
+                if length:
+                    os.truncate(first.path, length)
+                for method, code in ((LogReader.read, EXIT_UNREADABLE), (LogReader.check, EXIT_OK)):
+                    report = Report(io.BytesIO())
+                    method(LogReader([first], report))
+                    self.expect(f"{method.__name__} meets {suffix}, {length}", report.exit_code == code)
+                self.expect(f"a file before {suffix}", call(["check", first.path])[0] == EXIT_OK)
+        first, second = load_log(self.path("node/logs/orders"))
+        report = Report(io.BytesIO())
+        LogReader([first, second._replace(header=second.header._replace(created=1))], report).read()
+        self.expect("another file of the same name and generation", report.has("changed"))
 
     def corruptions(self):
         """200 of them: no exception, an answer, and within a second."""
