@@ -21,6 +21,12 @@ pub(super) fn open_all(node: &Node) -> Result<BTreeMap<String, Vec<Local>>, Stri
         let (name, base) = based.unwrap_or((full.as_str(), 0));
         let (parts, log) =
             (all.entry(name.to_owned()).or_default(), node.open_log(&full, LogOptions::default()));
+        // Its last records are hidden, not lost.
+        if let Ok(Some(why @ plimsoll::error::Stopped::ReadOnly(_))) =
+            log.as_ref().map(Log::stopped)
+        {
+            return Err(format!("{full}: {why}"));
+        }
         parts.extend(log.map(|log| Local { end: base + log.durable().0, log, base }));
         parts.sort_by_key(|part| part.base);
     }
