@@ -126,7 +126,7 @@ pub enum Stopped {
     #[error("the log is damaged and takes no appends: {0}")]
     Damaged(#[from] Damage),
     /// Recovery could neither write the tail again nor carry it into another file, or not make names durable. Nothing was cut.
-    /// Open the log again when the disk takes writes.
+    /// Open the log again when the disk takes writes. Until then its last records may be hidden, and a reader gets this error there.
     #[error("the log is open for reading only: {0}")]
     ReadOnly(Arc<str>),
     /// Two commits in a row failed, or healing did. Open the log again.
@@ -295,13 +295,13 @@ pub enum ReadError {
     Dropped {
         /// The reader's position.
         wanted: Offset,
-        /// Where the log went on.
+        /// Where the log went on. A [`LogReader`](crate::inspect::LogReader) that cannot tell names an earlier offset.
         from: Offset,
     },
     /// The record is damaged.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The log was closed or deleted.
+    /// The log was closed or deleted, or is read-only and hides its last records.
     #[error(transparent)]
     Stopped(#[from] Stopped),
     /// A system call failed.

@@ -112,6 +112,16 @@ impl Held {
         Self { bytes: full + last, exact: sealed.is_empty() && look.tail.is_some() }
     }
 
+    /// The same, without what shortened files lack.
+    pub(super) fn in_files(fs: &dyn FileSystem, look: &Look) -> Self {
+        let mut held = Self::of(look);
+        for sealed in look.segments.iter().rev().skip(1) {
+            let len = fs.metadata(&sealed.path).map_or(sealed.capacity, |found| found.len);
+            held.bytes -= sealed.capacity.saturating_sub(len.max(RECORDS_POSITION));
+        }
+        held
+    }
+
     /// With what another log holds.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
@@ -230,6 +240,21 @@ pub(crate) fn examine_entry(
     if matches!(entry.role, Role::BackToPool | Role::Remove) {
         segment.excuse("a start gives it up, it holds no record of the log");
     }
+    // The entry was read when the log was listed. What is another use of the file by now, or nothing any more, is gone.
+    let header = entry.header.and_then(Result::ok);
+    let changed = header.is_some() && segment.header.is_ok() && segment.header.ok() != header;
+    let missing =
+        fs.metadata(&entry.path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    // A cut removes a name, and may bring it back.
+    let is_back = || {
+        let now = fs.open_read(&entry.path).and_then(|file| read_header(&*file));
+        now.is_ok_and(|now| Some(now) != entry.header)
+    };
+    if changed || missing || segment.outcome >= Outcome::Damaged && is_back() {
+        let detail = "went away or went on to another use since it was listed";
+        segment.outcome = Outcome::Gone;
+        segment.findings = vec![finding(Outcome::Gone, &entry.path, detail)];
+    }
     segment
 }
 
@@ -263,6 +288,7 @@ pub(crate) fn outline(fs: &dyn FileSystem, dir: &Path, settle: &(dyn Fn() + Sync
     report.disk_bytes = report.segments.iter().map(|entry| entry.disk_bytes).sum();
     match looked {
         Ok(look) => {
+            report.held = Held::in_files(fs, &look);
             judge(&look, &mut report);
             judge_cut(&mut report);
             if let Some(damage) = &look.damage {
@@ -319,7 +345,6 @@ fn read_entry(
 
 fn judge(look: &Look, report: &mut LogReport) {
     report.id = look.id;
-    report.held = Held::of(look);
     report.temporary.clone_from(&look.temporary);
     let end = look.end();
     report.tail = end.next;

@@ -34,6 +34,8 @@ pub use pool::{ClassSpares, DeviceSpares, DirSpares, PoolReport, Usage, pool};
 pub use read::LogReader;
 pub use records::{FileRecord, Item, RecordBytes, Records, Which, record_bytes, records};
 pub use report::{CheckpointView, DamagedRange, KeySource, RecordsView, SegmentReport, Stop};
+#[doc(hidden)]
+pub use segment::sealed_end;
 pub use segment::segment;
 pub use spares::{SpareEntry, SpareState, Standing};
 pub use verify::{FileCheck, Verify, VerifyReport, verify};

@@ -5,9 +5,8 @@
 //! start, or be unfinished; they are only counted.
 
 use super::records::FileRecord;
-use super::view::LogView;
-use crate::error::{DiskContext, DiskError, ReadError};
-use crate::format::name::parse_segment_file;
+use super::view::{LOOKS_MAX, LogView};
+use crate::error::{DiskError, ReadError};
 use crate::fs::FileSystem;
 use crate::recovery::RecoverError;
 use crate::segment::{Found, LogWalker};
@@ -16,16 +15,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How often the directory is read again because a file went away in the middle.
-const LOOKS_MAX: usize = 8;
-
-/// Reads a log in order, and can look again for more.
+/// Reads a log in order, and can look again for more. It keeps a file open only while it has a record to read in it.
+///
+/// It notices a `truncate_from` or `reset` at the end of its file at the latest, and may give dropped records until then. If it has
+/// passed any, it fails with [`ReadError::Dropped`] before it gives a newer record or `None`.
 #[derive(Debug)]
 pub struct LogReader {
-    fs: Arc<dyn FileSystem>,
-    /// The bases in the names of the directory when it was last read as a whole.
-    names: Vec<Offset>,
     walker: LogWalker<LogView>,
+    /// It has passed dropped records from here on.
+    dropped: Option<Offset>,
 }
 
 impl LogReader {
@@ -38,16 +36,30 @@ impl LogReader {
         dir: &Path,
         from: Option<Offset>,
     ) -> Result<Self, ReadError> {
-        let (names, view) = look(&fs, dir)?;
-        let (head, end) = (view.head(), view.end());
+        let view = LogView::look(fs, dir, false).map_err(|error| unreadable(dir, error))?;
+        let head = view.head();
         let wanted = from.unwrap_or(head);
         if wanted < head {
             return Err(ReadError::Gone { wanted, next: head });
         }
+        Self::in_view(view, wanted)
+    }
+
+    /// Begins at `wanted`, which may be gone.
+    #[doc(hidden)]
+    pub fn in_view(view: LogView, wanted: Offset) -> Result<Self, ReadError> {
+        let end = view.end();
         if wanted > end {
             return Err(ReadError::Beyond { wanted, end });
         }
-        Ok(Self { fs, names, walker: LogWalker::new(view, wanted) })
+        Ok(Self { walker: LogWalker::new(view, wanted), dropped: None })
+    }
+
+    /// The last look.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view(&self) -> &LogView {
+        self.walker.log()
     }
 
     /// The first offset that the log holds.
@@ -78,12 +90,26 @@ impl LogReader {
     ///
     /// # Errors
     /// [`ReadError::Gone`] if it was truncated meanwhile, or lies in a gap that a repair declared; the next call goes on
-    /// behind that. Damage, at which the log's readable part ends. The disk.
+    /// behind that. Damage, at which the log's readable part ends. [`ReadError::Dropped`]. The disk.
     #[allow(clippy::should_implement_trait, reason = "there may be more after `None`")]
     pub fn next(&mut self) -> Result<Option<FileRecord>, ReadError> {
+        self.next_with(record)
+    }
+
+    /// As [`Self::next`], without copying the record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_with<T>(
+        &mut self,
+        mut take: impl FnMut(&Found<'_>) -> T,
+    ) -> Result<Option<T>, ReadError> {
+        self.check_not_dropped()?;
         for _ in 0..LOOKS_MAX {
-            match self.walker.next_with(record) {
+            match self.walker.next_with(&mut take) {
                 Ok(None) => {
+                    if !self.view().has_same_files() {
+                        self.checked_view()?;
+                    }
                     let damage = self.walker.log().damage();
                     return damage.map_or(Ok(None), |damage| Err(damage.clone().into()));
                 }
@@ -107,41 +133,44 @@ impl LogReader {
     /// reads on from the end. Blocks on reads.
     ///
     /// # Errors
-    /// The disk.
+    /// [`ReadError::Dropped`]; the disk.
     pub fn refresh(&mut self) -> Result<bool, ReadError> {
-        let names = names(&*self.fs, self.walker.log().dir())?;
-        if names != self.names || !self.walker.log_mut().read_on()? {
+        self.check_not_dropped()?;
+        if !self.view().has_same_files() || !self.walker.log_mut().read_on()? {
             self.look()?;
         }
         Ok(self.position() < self.end())
     }
 
     /// Reads the directory as a whole.
-    fn look(&mut self) -> Result<(), ReadError> {
-        let (names, view) = look(&self.fs, self.walker.log().dir())?;
-        view.check_continues(self.walker.log(), self.position())?;
-        self.names = names;
-        *self.walker.log_mut() = view;
+    #[doc(hidden)]
+    pub fn look(&mut self) -> Result<(), ReadError> {
+        *self.walker.log_mut() = self.checked_view()?;
         Ok(())
+    }
+
+    /// A new look, if all that the reader has passed is still the log's.
+    fn checked_view(&mut self) -> Result<LogView, ReadError> {
+        self.walker.leave();
+        let view = self.view().again().map_err(|error| unreadable(self.view().dir(), error))?;
+        let from = view.differs_from(self.view()).filter(|from| *from < self.position());
+        self.dropped = self.dropped.or(from);
+        self.check_not_dropped().map(|()| view)
+    }
+
+    #[inline]
+    fn check_not_dropped(&self) -> Result<(), ReadError> {
+        self.dropped
+            .map_or(Ok(()), |from| Err(ReadError::Dropped { wanted: self.position(), from }))
     }
 }
 
-fn look(fs: &Arc<dyn FileSystem>, dir: &Path) -> Result<(Vec<Offset>, LogView), ReadError> {
-    // Before the look: a file that comes during it is met by the next refresh.
-    let names = names(&**fs, dir)?;
-    let view = LogView::look(Arc::clone(fs), dir, false).map_err(|error| {
-        let source = match error {
-            RecoverError::Io { source, .. } => source,
-            other => io::Error::other(other),
-        };
-        DiskError::new("read", dir, source)
-    })?;
-    Ok((names, view))
-}
-
-fn names(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<Offset>, DiskError> {
-    let entries = fs.list(dir).disk("list", dir)?;
-    Ok(entries.iter().filter_map(|entry| parse_segment_file(&entry.name)).collect())
+fn unreadable(dir: &Path, error: RecoverError) -> DiskError {
+    let source = match error {
+        RecoverError::Io { source, .. } => source,
+        other => io::Error::other(other),
+    };
+    DiskError::new("read", dir, source)
 }
 
 fn record(found: &Found<'_>) -> FileRecord {

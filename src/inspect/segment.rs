@@ -6,12 +6,16 @@ use super::outcome::Outcome;
 use super::pieces::{Piece, Pieces, VouchedBy, take_apart};
 use super::report::{CheckpointView, DamagedRange, KeySource, RecordsView, SegmentReport, Stop};
 use super::spares::standing;
+use super::view::LOOKS_MAX;
 use super::window::Window;
 use crate::format::checkpoint::{self, Checkpoint};
 use crate::format::header::{Header, HeaderError};
+use crate::format::name::parse_segment_file;
 use crate::format::record::{self, HEADER_LEN, RecordError};
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORDS_POSITION, SECTOR_LEN, SETTLING};
 use crate::fs::{File, FileKind, FileSystem};
+use crate::recovery::{RecoverError, Verdict, judge};
+use crate::segment::Cut;
 use crate::types::Offset;
 use std::io;
 use std::path::Path;
@@ -23,7 +27,8 @@ pub(crate) const LOOKS: usize = 3;
 /// The most damaged ranges that are listed for one file.
 const DAMAGE_LISTED: usize = 1000;
 
-/// Looks at one file, and goes on behind damage. Reads all of it once, with one buffer.
+/// Looks at one file, and goes on behind damage. Reads all of it once, with one buffer. If the next segment of its log stands beside
+/// it, the file ends where that one says.
 ///
 /// `settle` is called before something suspicious is looked at again, a few times at most: a node may be writing the
 /// file at this moment. It should wait for a moment, 50 ms or so.
@@ -31,7 +36,28 @@ const DAMAGE_LISTED: usize = 1000;
 /// What the system refuses is an outcome, not an error.
 #[must_use]
 pub fn segment(fs: &dyn FileSystem, path: &Path, settle: &(dyn Fn() + Sync)) -> SegmentReport {
-    examine(fs, path, Extent::Whole, None, settle)
+    examine(fs, path, Extent::Whole, sealed_end(fs, path), settle)
+}
+
+/// Where the files beside a segment say that it ends; `None` for the last one.
+#[must_use]
+pub fn sealed_end(fs: &dyn FileSystem, path: &Path) -> Option<Offset> {
+    let base = parse_segment_file(path.file_name()?)?;
+    let dir = path.with_file_name(".");
+    if fs.list(&dir).ok()?.len() < 2 {
+        return None;
+    }
+    let mut looks = (0..LOOKS_MAX).map(|_| judge(fs, &dir, None));
+    let (files, _) = looks.find(|look| !look.as_ref().is_err_and(RecoverError::is_gone))?.ok()?;
+    if Cut::of_file(&files.last()?.path).is_some_and(|cut| cut.replaces(base)) {
+        return Some(base);
+    }
+    let next = files.iter().find(|file| file.name > base)?;
+    match next.verdict {
+        Verdict::Keep => Some(next.header.ok()?.in_use?.previous_end),
+        Verdict::Corrupt(_) => Some(next.name),
+        _ => None,
+    }
 }
 
 /// How much of a file to look at.
@@ -78,6 +104,14 @@ pub(crate) fn examine(
             report.take_back(outcome, detail);
         }
     }
+    // It may have been sealed or cut meanwhile, and then shortened.
+    if report.outcome >= Outcome::TornTail
+        && report.unreadable.is_empty()
+        && let Some(end) = sealed_end(fs, path)
+        && sealed.is_none_or(|known| end < known)
+    {
+        return examine(fs, path, extent, Some(end), settle);
+    }
     report
 }
 
@@ -119,7 +153,8 @@ fn look_again(
         }
         _ => {}
     }
-    let header = read_header(&**file).ok()?;
+    // By its name, which a cut may have given to another file.
+    let header = read_header(&*fs.open_read(&report.path).ok()?).ok()?;
     if report.header.is_ok() && header != report.header {
         return gone("the file went on to another use while it was read");
     }

@@ -5,6 +5,7 @@ use super::node::NodeReport;
 use super::outcome::{Finding, Outcome};
 use super::segment::read_header;
 use super::tree::finding;
+use crate::format::BLOCK_LEN;
 use crate::format::header::Header;
 use crate::fs::FileSystem;
 use crate::types::{Generation, LogId, Offset};
@@ -45,11 +46,21 @@ pub(crate) fn find_twins(fs: &dyn FileSystem, report: &NodeReport) -> Vec<Findin
     for spare in &report.spares {
         let Some(Ok(header)) = &spare.header else { continue };
         let Some(this) = use_of(header) else { continue };
-        if let Some(other) = uses.get(&this) {
+        // A file that a cut has freed can have the very header of its successor.
+        if let Some(other) = uses.get(&this)
+            && front(fs, other) == front(fs, &spare.path)
+        {
             findings.extend(still_both(fs, other, &spare.path, this));
         }
     }
     findings
+}
+
+/// The header, the checkpoint and the first records.
+fn front(fs: &dyn FileSystem, path: &Path) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; 3 * BLOCK_LEN];
+    fs.open_read(path).ok()?.read_at(0, &mut bytes).ok()?;
+    Some(bytes)
 }
 
 fn has_file_of(log: &LogReport, uses: &HashMap<Use, &Path>) -> bool {

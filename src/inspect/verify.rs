@@ -7,7 +7,6 @@ use super::log::{LogReport, Role, SegmentEntry, examine_entry, outline};
 use super::node::{self, Scope};
 use super::outcome::{Finding, Outcome};
 use super::segment::Extent;
-use super::tree::finding;
 use super::twins::find_twins;
 use crate::fs::FileSystem;
 use crate::types::Offset;
@@ -197,17 +196,7 @@ impl VerifyReport {
 
 fn check(fs: &dyn FileSystem, job: &Job, settle: &(dyn Fn() + Sync)) -> FileCheck {
     let entry = &job.entry;
-    let mut report = examine_entry(fs, entry, Extent::Records, settle);
-    let header = entry.header.and_then(Result::ok);
-    // The entry was read when the log was listed. What is another use of the file by now, or nothing any more, is gone.
-    let changed = header.is_some() && report.header.is_ok() && report.header.ok() != header;
-    let missing =
-        fs.metadata(&entry.path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-    if changed || missing {
-        let detail = "went away or went on to another use since it was listed";
-        report.outcome = Outcome::Gone;
-        report.findings = vec![finding(Outcome::Gone, &entry.path, detail)];
-    }
+    let report = examine_entry(fs, entry, Extent::Records, settle);
     FileCheck {
         log: job.log.clone(),
         path: entry.path.clone(),

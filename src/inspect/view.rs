@@ -6,16 +6,20 @@
 use super::segment::read_header;
 use crate::error::{Damage, DiskContext, ReadError};
 use crate::format::checkpoint::Checkpoint;
-use crate::format::header::{Header, InUse};
+use crate::format::header::{Header, InUse, Origin};
+use crate::format::name::parse_segment_file;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION};
 use crate::fs::{File, FileSystem};
 use crate::recovery::{self, Boundary, Look, RecoverError, SegmentInfo};
-use crate::segment::{Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
+use crate::segment::{Cut, Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
 use crate::types::{Generation, LogId, Offset};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// How often the directory is read again because its files changed in the middle.
+pub(super) const LOOKS_MAX: usize = 8;
 
 /// One look at a log's directory, and the records that it shows.
 #[derive(Debug)]
@@ -25,8 +29,9 @@ pub struct LogView {
     look: Look,
     /// Records before this are shown.
     end: Boundary,
-    /// The header of the last segment, which tells it from a later one of the same name.
-    last: Option<Header>,
+    /// The header of each segment, which tells it from a later one of the same name.
+    headers: Vec<Header>,
+    shows_unconfirmed: bool,
 }
 
 impl LogView {
@@ -39,36 +44,78 @@ impl LogView {
         dir: &Path,
         unconfirmed: bool,
     ) -> Result<Self, RecoverError> {
-        let look = recovery::look(&*fs, dir)?;
+        let mut looks = 1..LOOKS_MAX;
+        let (look, headers) = loop {
+            let (look, headers) = recovery::look_with_headers(&*fs, dir)?;
+            // A cut between the listing and the headers adds a file. Without it, new records would follow dropped ones.
+            let is_missed = |base: &Offset| {
+                let place = look.segments.binary_search_by_key(base, |segment| segment.base);
+                place.is_err_and(|at| (1..look.segments.len()).contains(&at))
+            };
+            if !names(&*fs, dir).is_ok_and(|names| names.iter().any(is_missed)) {
+                break (look, headers);
+            }
+            looks.next().ok_or_else(|| RecoverError::Gone { path: dir.to_path_buf() })?;
+        };
         // Damage is what a later claim says of bytes before it, so what stands before the damage was durable too.
         let end = match &look.tail {
             Some(tail) if !unconfirmed && look.damage.is_none() => tail.vouched,
             _ => look.end(),
         };
-        let last = look.segments.last().and_then(|last| header_at(&*fs, &last.path));
-        Ok(Self { fs, dir: dir.to_path_buf(), look, end, last })
+        Ok(Self { fs, dir: dir.to_path_buf(), look, end, headers, shows_unconfirmed: unconfirmed })
     }
 
-    /// Checks that a reader at `wanted` in an `earlier` look can go on in this one.
-    ///
-    /// # Errors
-    /// [`ReadError::Dropped`] if the last durable record that it has passed was dropped from the log's end since.
-    pub fn check_continues(&self, earlier: &Self, wanted: Offset) -> Result<(), ReadError> {
-        let passed = earlier.look.tail.map_or(wanted, |tail| tail.vouched.next.min(wanted));
-        let sought = Sought::Offset(Offset(passed.0.saturating_sub(1)));
-        let (Some(old), Some(new)) = (earlier.range(sought)?, self.range(sought)?) else {
-            return Ok(());
-        };
-        let (is_last, old, new) = (old.then.is_none(), old.segment.info, new.segment.info);
-        let is_replaced = || {
-            earlier.last.zip(header_at(&*self.fs, &new.path)).is_some_and(|(old, new)| old != new)
-        };
-        let is_other =
-            (old.base, old.generation) != (new.base, new.generation) || is_last && is_replaced();
-        if is_other && new.base < passed && new.origin != crate::format::header::Origin::Repair {
-            return Err(ReadError::Dropped { wanted, from: new.base });
+    /// Another look at the same log.
+    pub(super) fn again(&self) -> Result<Self, RecoverError> {
+        Self::look(Arc::clone(&self.fs), &self.dir, self.shows_unconfirmed)
+    }
+
+    /// Whether the directory has just the segments of this look. Any cut adds a name, or replaces the last file.
+    pub(super) fn has_same_files(&self) -> bool {
+        let bases = self.look.segments.iter().map(|segment| segment.base);
+        let last = self.headers.len().checked_sub(1).and_then(|at| self.segment(at));
+        names(&*self.fs, &self.dir).is_ok_and(|names| bases.eq(names))
+            && last.is_none_or(|last| self.open(&last).is_ok())
+    }
+
+    fn segment(&self, at: usize) -> Option<SeenSegment> {
+        let (info, header) = (self.look.segments.get(at)?.clone(), *self.headers.get(at)?);
+        Some(SeenSegment { log: self.look.id?, info, header })
+    }
+
+    /// The offset from which the records of an `earlier` look may no longer be this log's. It lies at or behind their end if the log
+    /// has only grown.
+    pub(super) fn differs_from(&self, earlier: &Self) -> Option<Offset> {
+        let (old, new, tail) = (&earlier.look.segments, &self.look.segments, earlier.look.tail?);
+        let newest_kept = (0..old.len()).rev().find_map(|was| {
+            let at = new.binary_search_by_key(&old[was].base, |segment| segment.base).ok()?;
+            (self.headers[at] == earlier.headers[was]).then_some((was, at))
+        });
+        if let Some((was, at)) = newest_kept {
+            let next = new.get(at + 1)?;
+            return match old.get(was + 1) {
+                Some(replaced) => Some(next.base.min(replaced.base)),
+                // A recovery has carried the last records over.
+                None if next.origin == Origin::Heal && next.base >= tail.vouched.next => None,
+                None => Some(next.base),
+            };
         }
-        Ok(())
+        // No file is left of those that were seen.
+        let all = earlier.head().min(self.head());
+        let Some(first) = new.first().filter(|_| self.look.id == earlier.look.id) else {
+            return self.damage().is_none().then_some(all);
+        };
+        let is_reset = first.previous_millis == 0;
+        let end = tail.vouched;
+        let follows =
+            first.base > end.next || (first.base, first.previous_millis) == (end.next, end.millis);
+        Some(if is_reset || follows { first.base } else { all })
+    }
+
+    /// What the records take.
+    #[must_use]
+    pub fn held(&self) -> super::Held {
+        super::Held::in_files(&*self.fs, &self.look)
     }
 
     /// As [`Log::offset_for_time`](crate::Log::offset_for_time), with a clock that shows `now`.
@@ -147,7 +194,7 @@ impl LogView {
     /// Shows also what has become known to be durable in the last file since. `false` if that is not what it was: then only
     /// another look tells.
     pub(super) fn read_on(&mut self) -> Result<bool, ReadError> {
-        if self.look.damage.is_some() {
+        if self.look.damage.is_some() || self.shows_unconfirmed {
             return Ok(false);
         }
         let (Some(last), Some(log)) = (self.look.segments.last(), self.look.id) else {
@@ -158,10 +205,10 @@ impl LogView {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             other => other.disk("open", path)?,
         };
-        let Some(header) = shown(log, last, &*file).disk("read", path)? else { return Ok(false) };
-        if self.last != Some(header) {
+        let header = read_header(&*file).disk("read", path)?.ok();
+        let Some(header) = header.filter(|header| Some(header) == self.headers.last()) else {
             return Ok(false);
-        }
+        };
         let mut vouched = self.end;
         if let Some(checkpoint) = checkpoint(log, last, &*file).disk("read", path)?
             && checkpoint.position > vouched.position
@@ -193,17 +240,12 @@ impl LogView {
     }
 }
 
-fn header_at(fs: &dyn FileSystem, path: &Path) -> Option<Header> {
-    read_header(&*fs.open_read(path).ok()?).ok()?.ok()
-}
-
-/// The header of `file`, if that is still the use that `segment` was of it.
-fn shown(log: LogId, segment: &SegmentInfo, file: &dyn File) -> io::Result<Option<Header>> {
-    let header = read_header(file)?.ok();
-    Ok(header.filter(|header| {
-        header.generation == segment.generation
-            && header.in_use.is_some_and(|in_use| (in_use.log, in_use.base) == (log, segment.base))
-    }))
+/// The bases in the names of segments and of unfinished cuts.
+fn names(fs: &dyn FileSystem, dir: &Path) -> io::Result<Vec<Offset>> {
+    let names = fs.list(dir)?.into_iter().map(|entry| entry.name);
+    Ok(names
+        .filter_map(|name| parse_segment_file(&name).or_else(|| Some(Cut::of_file(&name)?.at)))
+        .collect())
 }
 
 /// The checkpoint of the use that `segment` is of `file`.
@@ -224,9 +266,12 @@ fn checkpoint(
 pub struct SeenSegment {
     log: LogId,
     info: SegmentInfo,
+    header: Header,
 }
 
 impl Segment for SeenSegment {
+    type File = Arc<dyn File>;
+
     fn path(&self) -> &Path {
         &self.info.path
     }
@@ -254,13 +299,13 @@ impl Segments for LogView {
             sought.is_reached_from(segment.base, segment.previous_millis)
         });
         let at = before.saturating_sub(1);
-        let (Some(info), Some(log)) = (segments.get(at), self.look.id) else { return Ok(None) };
+        let Some(segment) = self.segment(at) else { return Ok(None) };
         let next = segments.get(at + 1);
         Ok(Some(Range {
-            segment: SeenSegment { log, info: info.clone() },
             end: next.map_or(self.end.next, |next| next.previous_end),
-            end_position: next.map_or(self.end.position, |_| info.capacity),
+            end_position: next.map_or(self.end.position, |_| segment.info.capacity),
             then: next.map(|next| next.base),
+            segment,
         }))
     }
 
@@ -270,7 +315,7 @@ impl Segments for LogView {
         range: &Range<SeenSegment>,
         sought: Sought,
     ) -> Result<(u64, Offset), ReadError> {
-        let SeenSegment { log, info } = &range.segment;
+        let SeenSegment { log, info, .. } = &range.segment;
         let first = (RECORDS_POSITION, info.base);
         if sought == Sought::Offset(info.base) {
             return Ok(first);
@@ -282,8 +327,11 @@ impl Segments for LogView {
         Ok(before.map_or(first, |found| (found.position, found.next)))
     }
 
+    /// A cut removes all later files. So if this one is still there, the records before it are still the log's.
     fn open(&self, segment: &SeenSegment) -> io::Result<Arc<dyn File>> {
-        self.fs.open_read(&segment.info.path)
+        let file = self.fs.open_read(&segment.info.path)?;
+        let is_same = read_header(&*file)? == Ok(segment.header);
+        if is_same { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn given_up(
@@ -292,19 +340,12 @@ impl Segments for LogView {
         file: Option<&dyn File>,
         wanted: Offset,
     ) -> Option<Offset> {
-        // The log's process knows nothing of this reader, and the file may serve another log by now.
-        if let Some(file) = file
-            && let Ok(Some(_)) = shown(segment.log, &segment.info, file)
-        {
-            return None;
-        }
-        let again = Self::look(Arc::clone(&self.fs), &self.dir, true);
-        let head = again.map_or(self.end(), |again| again.head());
-        if head > wanted {
-            return Some(head);
-        }
-        // A look that raced with the truncation may still show the file; then it is the one after it.
-        let mut bases = self.look.segments.iter().map(|segment| segment.base);
-        Some(bases.find(|&base| base > wanted).unwrap_or(self.end()))
+        // The log's process knows nothing of this reader: the file may serve another log by now, or have been cut and shortened.
+        let range = self.again().ok().and_then(|now| now.range(Sought::Offset(wanted)).ok()?);
+        let is_there = range.is_some_and(|range| {
+            range.segment.header == segment.header && range.next_from(wanted) == wanted
+        });
+        // Only another look tells where the log goes on.
+        (file.is_none() || !is_there).then_some(wanted)
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Readers {
     last_id: u64,
     /// Readers that began between the same two cuts share one.
     cuts: Vec<CutSince>,
+    /// Recovery found records that nothing vouched for. A read-only log hides them, though they may have been confirmed.
+    pub(super) had_unvouched: bool,
 }
 
 impl Readers {
@@ -50,6 +52,16 @@ impl State {
     pub(super) fn wake_readers(&mut self) {
         if !self.readers.wakers.is_empty() {
             self.wakers.extend(std::mem::take(&mut self.readers.wakers).into_values());
+        }
+    }
+
+    /// Fails if confirmed records may stand behind the durable end of a read-only log.
+    pub(super) fn check_none_hidden(&self) -> Result<(), ReadError> {
+        match &self.status {
+            Status::Stopped(why @ Stopped::ReadOnly(_)) if self.readers.had_unvouched => {
+                Err(why.clone().into())
+            }
+            _ => Ok(()),
         }
     }
 

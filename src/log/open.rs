@@ -141,6 +141,7 @@ fn state(parts: &Parts, recovered: Recovered) -> State {
     });
     let mut state = State::new(segments.collect(), next, millis, status);
     state.id = id;
+    state.readers.had_unvouched = recovered.report.records_past_vouched > 0;
     state.lock = Some(Arc::clone(&parts.lock));
     state.last_append = parts.clock.elapsed();
     if let Status::Open = state.status {

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Reads a log's durable records in order. Holds one descriptor and one buffer.
+/// Reads a log's durable records in order. Holds one buffer, and one descriptor unless it is at the end.
 ///
 /// A segment that a reader is in can be read to its end, also when it is truncated meanwhile: its space comes back when the
 /// reader has left it, see [`NodeStats::pinned_bytes`](crate::NodeStats::pinned_bytes).
@@ -52,10 +52,11 @@ impl Shared {
         let mut state = self.lock();
         Self::check_readable(&state)?;
         let (end, cut) = (state.durable, state.readers.watch_cuts());
-        drop(state);
         if from > end {
+            state.check_none_hidden()?;
             return Err(ReadError::Beyond { wanted: from, end });
         }
+        drop(state);
         if let Some(range) = self.range(Sought::Offset(from))? {
             let next = range.next_from(from);
             if next > from {
@@ -73,11 +74,12 @@ impl Shared {
         }
     }
 
-    /// A damaged log does not just end.
+    /// A log that shows less than it holds does not just end.
     pub(super) fn at_end(&self) -> Result<(), ReadError> {
-        match &self.lock().status {
+        let state = self.lock();
+        match &state.status {
             Status::Stopped(Stopped::Damaged(damage)) => Err(damage.clone().into()),
-            _ => Ok(()),
+            _ => state.check_none_hidden(),
         }
     }
 
@@ -94,6 +96,7 @@ impl Shared {
             if state.has_record(offset, cut)? {
                 return Ok(true);
             }
+            state.check_none_hidden()?;
             let gone = self.clock.elapsed().saturating_sub(begun);
             let Some(left) = timeout.checked_sub(gone).filter(|left| !left.is_zero()) else {
                 return Ok(false);
@@ -112,7 +115,18 @@ impl PartialEq for Segment {
     }
 }
 
+/// A walk holds it without a box, because a follower opens it for each commit.
+impl std::ops::Deref for RecentFile {
+    type Target = dyn File;
+
+    fn deref(&self) -> &Self::Target {
+        self
+    }
+}
+
 impl segment::Segment for Arc<Segment> {
+    type File = RecentFile;
+
     fn path(&self) -> &Path {
         &self.path
     }
@@ -123,6 +137,10 @@ impl segment::Segment for Arc<Segment> {
 
     fn in_use(&self) -> InUse {
         Segment::in_use(self)
+    }
+
+    fn left_at(&self, position: u64, next: Offset) {
+        self.bookmark.set(next.0 - self.base.0, position);
     }
 }
 
@@ -170,9 +188,13 @@ impl Segments for Arc<Shared> {
         self.indexed(range, sought).map(|place| (place.position, place.offset))
     }
 
-    fn open(&self, segment: &Arc<Segment>) -> io::Result<Arc<dyn File>> {
+    fn open(&self, segment: &Arc<Segment>) -> io::Result<RecentFile> {
         let file = self.files.get(segment.id, &segment.path, Access::Read)?;
-        Ok(Arc::new(RecentFile { log: Arc::clone(self), id: segment.id, file }))
+        // If a cut has deleted it meanwhile, the cache must not keep its space.
+        if self.lock().pinned.iter().any(|pinned| pinned.as_ptr() == Arc::as_ptr(segment)) {
+            self.files.forget(segment.id);
+        }
+        Ok(RecentFile { log: Arc::clone(self), id: segment.id, file })
     }
 
     fn given_up(
@@ -192,9 +214,7 @@ impl Segments for Arc<Shared> {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        if let Some((segment, position, next)) = self.walker.place() {
-            segment.bookmark.set(next.0 - segment.base.0, position);
-        }
+        self.walker.leave();
         let log = self.walker.log();
         log.recent.leave(log.clock.elapsed());
     }
@@ -223,6 +243,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadError::Gone`] if it was truncated meanwhile; [`ReadError::Dropped`]; damage; closed or deleted; the disk.
+    /// [`Stopped::ReadOnly`] in place of `None`, if the log has more records than it can show.
     #[allow(clippy::should_implement_trait, reason = "it goes on after None")]
     pub fn next(&mut self) -> Result<Option<Record>, ReadError> {
         self.next_with(|found| Record {
@@ -242,14 +263,28 @@ impl Reader {
         &mut self,
         take: impl FnOnce(&Found<'_>) -> T,
     ) -> Result<Option<T>, ReadError> {
-        let is_within = self.walker.is_within() && self.cut.get().is_none();
-        if !is_within && !self.turn()? {
-            return self.walker.log().at_end().map(|()| None);
+        let mut take = Some(take);
+        loop {
+            let is_within = self.walker.is_within() && self.cut.get().is_none();
+            if !is_within && !self.turn()? {
+                return self.walker.log().at_end().map(|()| None);
+            }
+            match self.walker.next_with(|found| take.take().map(|take| take(found))) {
+                Ok(taken) => return Ok(taken.flatten()),
+                // A cut may have shortened the file during the read.
+                Err(_) if self.cut.get().is_some() => {}
+                // The files of a closed log may serve another one by now.
+                Err(error) => {
+                    return Shared::check_readable(&self.walker.log().lock()).and(Err(error));
+                }
+            }
         }
-        // The files of a closed log may serve another one by now.
-        self.walker.next_with(take).map_err(|error| {
-            Shared::check_readable(&self.walker.log().lock()).err().unwrap_or(error)
-        })
+    }
+
+    /// Whether the open file has a next record. If a cut has dropped that, the file is closed before the reader sleeps.
+    fn has_open_record(&self) -> bool {
+        let has_record = || self.walker.log().lock().has_record(self.position(), &self.cut);
+        self.walker.is_open_and(|| matches!(has_record(), Ok(true)))
     }
 
     /// Finds the next record. What was found counts only if no records were dropped meanwhile.
@@ -292,9 +327,10 @@ impl Reader {
     /// Blocks until there is a next record, at most `timeout`; says whether there is.
     ///
     /// # Errors
-    /// If the log was closed or deleted; [`ReadError::Dropped`].
+    /// If the log was closed or deleted; [`ReadError::Dropped`]; [`Stopped::ReadOnly`] as from [`Reader::next`].
     pub fn wait(&self, timeout: Duration) -> Result<bool, ReadError> {
-        self.walker.log().wait_for(self.walker.position(), &self.cut, timeout)
+        Ok(self.has_open_record()
+            || self.walker.log().wait_for(self.position(), &self.cut, timeout)?)
     }
 
     /// Waits for a next record without a thread, on any runtime. Safe to cancel.
@@ -304,6 +340,9 @@ impl Reader {
     /// # Errors
     /// If no record can come any more: the log has stopped, or only readers are left of its node. [`ReadError::Dropped`].
     pub async fn ready(&self) -> Result<(), ReadError> {
+        if self.has_open_record() {
+            return Ok(());
+        }
         let mut waiting = Waiting::new(self.walker.log());
         std::future::poll_fn(|context| waiting.poll(self.position(), &self.cut, context.waker()))
             .await

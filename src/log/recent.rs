@@ -253,7 +253,7 @@ fn millis(time: Duration) -> u64 {
 
 /// A segment file as its readers see it: what is in memory comes from there.
 #[derive(Debug)]
-pub(super) struct RecentFile {
+pub(crate) struct RecentFile {
     pub(super) log: Arc<super::Shared>,
     pub(super) id: FileId,
     pub(super) file: Arc<dyn File>,

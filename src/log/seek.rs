@@ -37,7 +37,12 @@ impl Log {
     /// # Errors
     /// Of reading the files.
     pub fn offset_for_time(&self, millis: u64) -> Result<Offset, ReadError> {
-        self.shared.between_cuts(|| self.shared.seek_time(millis, false))
+        let found = self.shared.between_cuts(|| self.shared.seek_time(millis, false))?;
+        let state = self.shared.lock();
+        if found >= state.durable {
+            state.check_none_hidden()?;
+        }
+        Ok(found)
     }
 
     /// The newest durable record; `None` if the log holds none. Blocks on the disk.

@@ -460,6 +460,9 @@ impl Shared {
             }
             _ => (base, previous_millis, origin),
         };
+        // After a cut, only this time tells a reader of the directory that a name has a new file.
+        let earliest =
+            state.segments.back().map_or(0, |last| last.created_millis.saturating_add(1));
         Arc::new(Segment {
             id: self.files.new_id(),
             path: self.dir.join(segment_file(base)),
@@ -473,7 +476,7 @@ impl Shared {
             len: capacity.into(),
             lacks_blocks: false,
             origin,
-            created_millis: self.clock.unix_millis(),
+            created_millis: self.clock.unix_millis().max(earliest),
             failed: AtomicBool::new(false),
             committed: AtomicBool::new(false),
             durable: AtomicU64::new(RECORDS_POSITION),

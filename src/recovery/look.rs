@@ -71,24 +71,50 @@ impl Look {
 /// [`RecoverError`]: the directory cannot be read, holds what it should not, or was written by a newer release. Damage
 /// is no error; it is in [`Look::damage`].
 pub fn look(fs: &dyn FileSystem, dir: &Path) -> Result<Look, RecoverError> {
+    look_with_headers(fs, dir).map(|(look, _)| look)
+}
+
+/// The same, with the header of each segment.
+pub(crate) fn look_with_headers(
+    fs: &dyn FileSystem,
+    dir: &Path,
+) -> Result<(Look, Vec<header::Header>), RecoverError> {
     let mut seen = None;
     let mut looks = 0;
     loop {
         looks += 1;
         let again = looks < LOOKS_MAX;
-        match look_once(fs, dir) {
+        let looked = scan::gather(fs, dir).and_then(|gathered| {
+            let mut headers =
+                Vec::from_iter(gathered.files.iter().map_while(|file| file.header.ok()));
+            let look = look_at(fs, gathered)?;
+            headers.truncate(look.segments.len());
+            Ok((look, headers))
+        });
+        match looked {
             // Gone between listing and opening: its log has freed it.
             Err(error) if error.is_gone() && again => {}
             // A file may be given up and begin another use while it is read, which looks like damage, but not twice.
-            Ok(look) if look.damage.is_some() && look.damage != seen && again => seen = look.damage,
+            Ok((look, _)) if look.damage.is_some() && look.damage != seen && again => {
+                seen = look.damage
+            }
+            // Its log may have sealed and shortened it since the listing.
+            Ok((look, _)) if again && ends_in_short_file(&look) => {}
             answer => return answer,
         }
     }
 }
 
+fn ends_in_short_file(look: &Look) -> bool {
+    look.segments.last().zip(look.tail).is_some_and(|(last, tail)| tail.len < last.capacity)
+}
+
 /// One look, for a log that nobody else changes.
 pub(super) fn look_once(fs: &dyn FileSystem, dir: &Path) -> Result<Look, RecoverError> {
-    let mut gathered = scan::gather(fs, dir)?;
+    look_at(fs, scan::gather(fs, dir)?)
+}
+
+fn look_at(fs: &dyn FileSystem, mut gathered: Gathered) -> Result<Look, RecoverError> {
     let mut bytes_read = gathered.bytes_read;
     let verdicts = verdicts(fs, &gathered, &mut bytes_read)?;
     let (segments, trailing, damage) = line_up(&mut gathered, &verdicts);

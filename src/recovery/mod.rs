@@ -36,7 +36,7 @@ mod zero;
 pub use beyond::{Beyond, Claim};
 pub(crate) use decide::Verdict;
 pub use error::RecoverError;
-pub(crate) use look::{Judged, judge};
+pub(crate) use look::{Judged, judge, look_with_headers};
 pub use look::{Look, Trailing, TrailingFate, look};
 pub(crate) use restore::recover_and_show;
 pub use restore::{NotSynced, recover, sync_dirs};

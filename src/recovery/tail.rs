@@ -200,6 +200,7 @@ pub(crate) fn scan(
         // Of a file that was cut below its checkpoint, what is left is read from the front.
         Some(found)
             if !walk.whole
+                && walk.until.is_none_or(|until| found.next <= until)
                 && (RECORDS_POSITION + READ_ANYWAY + 1..=limit).contains(&found.position) =>
         {
             Boundary {

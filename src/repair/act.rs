@@ -28,7 +28,7 @@ pub(super) fn repair(
         other => other.disk("lock", &lock_path)?,
     };
     sync_names(fs, dir)?;
-    let mut done = Repaired { plan: plan::plan(fs, dir, log)?, kept: Vec::new() };
+    let mut done = Repaired { plan: plan::plan(fs, dir, log, plan::plan_log)?, kept: Vec::new() };
     if done.plan.layout.is_some() {
         set_layout_aside(fs, dir, &mut done)?;
     }

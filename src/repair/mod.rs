@@ -201,13 +201,13 @@ pub enum RepairError {
     },
 }
 
-/// Says what a repair would do, and changes nothing. Reads all records of the log, or of all logs. A node may be running;
-/// then what it does meanwhile may look like damage.
+/// Says what a repair would do, and changes nothing. Reads all records of the log, or of all logs. A node may be running,
+/// so a log that looks damaged is read again.
 ///
 /// # Errors
 /// Of reading; [`RepairError::Missing`].
 pub fn plan(fs: &dyn FileSystem, dir: &Path, log: Option<&LogName>) -> Result<Plan, RepairError> {
-    plan::plan(fs, dir, log)
+    plan::plan(fs, dir, log, plan::plan_live_log)
 }
 
 /// Repairs one log, or all of them. Takes the data directory's lock, so no node may be running. Blocks on reading all

@@ -20,6 +20,7 @@ pub(super) fn plan(
     fs: &dyn FileSystem,
     dir: &Path,
     log: Option<&LogName>,
+    plan_log: fn(&dyn FileSystem, String, &Path, Sizes) -> Result<LogPlan, RepairError>,
 ) -> Result<Plan, RepairError> {
     let (sizes, layout) = read_layout(fs, dir)?;
     let logs = dir.join("logs");
@@ -75,6 +76,28 @@ pub(super) fn read_layout(
         Err(error @ LayoutError::Newer(_)) => return Err(RepairError::Newer { path, error }),
         Err(error) => (None, Some(error)),
     })
+}
+
+/// A running node frees, cuts and shortens files. Damage is what two looks find alike.
+pub(super) fn plan_live_log(
+    fs: &dyn FileSystem,
+    log: String,
+    dir: &Path,
+    sizes: Sizes,
+) -> Result<LogPlan, RepairError> {
+    const LOOKS_MAX: usize = 8;
+    let mut seen = None;
+    for _ in 0..LOOKS_MAX {
+        match plan_log(fs, log.clone(), dir, sizes) {
+            Err(RepairError::Recover(error)) if error.is_gone() => {}
+            Err(RepairError::Disk(error)) if error.io().kind() == io::ErrorKind::NotFound => {}
+            Ok(plan) if !plan.steps.is_empty() && seen.as_ref() != Some(&plan.damage) => {
+                seen = Some(plan.damage)
+            }
+            answer => return answer,
+        }
+    }
+    Ok(Err(io::Error::other("its files change too fast to be read")).disk("read", dir)?)
 }
 
 pub(super) fn plan_log(

@@ -14,9 +14,9 @@ use crate::fs::File;
 use crate::types::{Generation, Offset};
 use std::fmt::Debug;
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Deref};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Mutex, PoisonError};
 
 /// What is looked for in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +40,17 @@ impl Sought {
 
 /// One use of a file in a log. Equal ones are the same use of the same file.
 pub trait Segment: Debug + PartialEq {
+    /// Its file, opened.
+    type File: Debug + Deref<Target = dyn File>;
+
     /// The file.
     fn path(&self) -> &Path;
     /// The use of the file.
     fn generation(&self) -> Generation;
     /// What its header says.
     fn in_use(&self) -> InUse;
+    /// A walk has closed the file before the record `next`.
+    fn left_at(&self, _position: u64, _next: Offset) {}
 }
 
 /// What may be read of one segment.
@@ -106,7 +111,7 @@ pub trait Segments: Debug {
     ///
     /// # Errors
     /// Of opening it.
-    fn open(&self, segment: &Self::Segment) -> io::Result<Arc<dyn File>>;
+    fn open(&self, segment: &Self::Segment) -> io::Result<<Self::Segment as Segment>::File>;
 
     /// Where the log goes on behind `wanted`, if the log has given up the segment that held it. `file` is what was opened as
     /// that segment, and shows something else now; `None` if there was no file to open.
@@ -120,9 +125,9 @@ pub trait Segments: Debug {
 
 /// A walk over what may be read of one segment.
 #[derive(Debug)]
-pub struct RangeWalker<S> {
+pub struct RangeWalker<S: Segment> {
     pub(super) range: Range<S>,
-    walker: Walker<Arc<dyn File>>,
+    walker: Walker<S::File>,
 }
 
 impl<S: Segment> RangeWalker<S> {
@@ -215,22 +220,37 @@ impl<S: Segment> RangeWalker<S> {
     }
 }
 
-/// A place in a log. It goes on as the log does, and holds one file and one buffer.
+/// A place in a log. It goes on as the log does, and holds one buffer. It holds a file only while it has a record to read in it.
 #[derive(Debug)]
 pub struct LogWalker<L: Segments> {
     log: L,
     next: Offset,
-    open: Option<RangeWalker<L::Segment>>,
+    /// Only [`Self::is_open_and`] locks it.
+    open: Mutex<Option<RangeWalker<L::Segment>>>,
+    /// The base and generation of the file that was closed last, and the position of `next` in it.
+    closed: Option<((Offset, Generation), u64)>,
     /// Between two files: what the last walk left.
     memory: Memory,
     read_ahead: usize,
+}
+
+#[inline]
+fn unlocked<T>(mutex: &mut Mutex<T>) -> &mut T {
+    mutex.get_mut().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<L: Segments> LogWalker<L> {
     /// Begins before the record `next`.
     #[must_use]
     pub fn new(log: L, next: Offset) -> Self {
-        Self { log, next, open: None, memory: Memory::default(), read_ahead: READ_AHEAD }
+        Self {
+            log,
+            next,
+            open: None.into(),
+            closed: None,
+            memory: Memory::default(),
+            read_ahead: READ_AHEAD,
+        }
     }
 
     /// Sets how many bytes of the files that follow are read at a time at most, see [`Walker::read_ahead`].
@@ -247,10 +267,7 @@ impl<L: Segments> LogWalker<L> {
     /// The log, for another look at it.
     pub fn log_mut(&mut self) -> &mut L {
         // Its segment may end earlier then.
-        if let Some(open) = &mut self.open {
-            open.range.end = self.next;
-        }
-
+        self.leave();
         &mut self.log
     }
 
@@ -260,22 +277,26 @@ impl<L: Segments> LogWalker<L> {
         self.next
     }
 
-    /// The segment that it is in, with the position and the offset of the next record there.
-    pub(crate) fn place(&self) -> Option<(&L::Segment, u64, Offset)> {
-        let RangeWalker { range, walker } = self.open.as_ref()?;
-        Some((&range.segment, walker.position(), walker.next_offset()))
+    /// Whether a file is open and still needed. Closes one that is not.
+    pub(crate) fn is_open_and(&self, is_needed: impl FnOnce() -> bool) -> bool {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.take_if(|_| !is_needed());
+        open.is_some()
     }
 
     /// Goes on at `next`, and leaves the file.
     pub fn go_to(&mut self, next: Offset) {
-        self.next = next;
         self.leave();
+        (self.next, self.closed) = (next, None);
     }
 
-    fn leave(&mut self) {
-        if let Some(open) = self.open.take() {
-            self.memory = open.walker.into_memory();
-        }
+    #[inline(never)]
+    pub(crate) fn leave(&mut self) {
+        let Some(RangeWalker { range, walker }) = unlocked(&mut self.open).take() else { return };
+        let (segment, position) = (range.segment, walker.position());
+        segment.left_at(position, self.next);
+        self.closed = Some(((segment.in_use().base, segment.generation()), position));
+        self.memory = walker.into_memory();
     }
 
     /// Gives `take` the next record; `None` where no more may be read yet.
@@ -291,12 +312,16 @@ impl<L: Segments> LogWalker<L> {
         if !self.is_within() && !self.turn()? {
             return Ok(None);
         }
-        let Some(open) = &mut self.open else { return Ok(None) };
+        let Some(open) = unlocked(&mut self.open) else { return Ok(None) };
         let next = &mut self.next;
         let taken = open.step(&self.log, *next, |found| {
             *next = found.offset.plus(1);
             take(found)
         })?;
+        // There may be no further call.
+        if self.next >= open.range.end {
+            self.leave();
+        }
         Ok(Some(taken))
     }
 
@@ -319,8 +344,8 @@ impl<L: Segments> LogWalker<L> {
 
     /// Whether the next record is in the file that is open, and may be read as far as is known.
     #[inline]
-    pub(crate) fn is_within(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| self.next < open.range.end)
+    pub(crate) fn is_within(&mut self) -> bool {
+        unlocked(&mut self.open).is_some()
     }
 
     /// Looks where the next record is, and stands before it; `false` if it may not be read yet.
@@ -334,38 +359,30 @@ impl<L: Segments> LogWalker<L> {
                 if truncated || L::TELLS_GAPS {
                     return Err(ReadError::Gone { wanted, next });
                 }
-                // The file is given up also if there turns out to be no record behind the gap.
                 self.go_to(next);
             } else if wanted < range.end {
                 return self.enter(range).map(|()| true);
             } else {
                 // It may be long until there is more.
-                if let Some(open) = &mut self.open {
-                    open.walker.rest();
-                }
+                self.memory.rest();
                 return Ok(false);
             }
         }
     }
 
     fn enter(&mut self, range: Range<L::Segment>) -> Result<(), ReadError> {
-        if let Some(open) = &mut self.open
-            && open.range.segment == range.segment
-        {
-            open.walker.extend_to(range.end_position);
-            open.range = range;
-            return Ok(());
-        }
-        self.leave();
-        let wanted = self.next;
-        let start = self.log.start(&range, Sought::Offset(wanted))?;
+        let (wanted, file) = (self.next, (range.segment.in_use().base, range.segment.generation()));
+        let start = match self.closed.take() {
+            Some((closed, position)) if closed == file => (position, wanted),
+            _ => self.log.start(&range, Sought::Offset(wanted))?,
+        };
         let mut open = RangeWalker::open(&self.log, range, start, wanted)?;
         let memory = std::mem::take(&mut self.memory);
         open.walker = open.walker.read_ahead(self.read_ahead).with_memory(memory);
         while open.walker.next_offset() < wanted {
             open.skip(&self.log, wanted)?;
         }
-        self.open = Some(open);
+        *unlocked(&mut self.open) = Some(open);
         Ok(())
     }
 }

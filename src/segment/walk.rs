@@ -50,6 +50,15 @@ pub struct Memory {
     ahead: usize,
 }
 
+impl Memory {
+    /// Gives the buffer back, if it is large.
+    pub(super) fn rest(&mut self) {
+        if self.buffer.len() > FIRST + PAGE {
+            *self = Self::default();
+        }
+    }
+}
+
 /// A walk over one file, borrowed or shared. Holds one buffer, as large as the read-ahead or the largest record met.
 #[derive(Debug)]
 pub struct Walker<F> {
@@ -146,15 +155,6 @@ where
     #[must_use]
     pub fn into_memory(self) -> Memory {
         Memory { buffer: self.buffer, ahead: self.ahead }
-    }
-
-    /// Gives the buffer back, if it is large and all that is in it was walked.
-    pub fn rest(&mut self) {
-        if self.start == self.filled && self.buffer.len() > FIRST + PAGE {
-            self.buffer = Vec::new();
-            (self.start, self.filled) = (0, 0);
-            self.ahead = FIRST.min(self.read_ahead);
-        }
     }
 
     /// Lets the walk go on to `end`, where more has become readable. Never goes back.

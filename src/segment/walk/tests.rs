@@ -148,7 +148,6 @@ fn nothing_is_read_from_the_end_on_and_a_walk_goes_on_when_there_is_more() {
                 "{len} bytes from {position} with the end at {end}"
             );
         }
-        walker.rest();
     }
     assert_eq!(found, lens());
     assert_eq!(walker.bytes_read(), whole - RECORDS_POSITION, "each byte once");
@@ -165,8 +164,9 @@ fn memory_of_one_walk_serves_the_next() {
     let mut second = walker(&file, whole).with_memory(memory);
     assert_eq!(walk(&mut second), lens());
     assert_eq!((second.buffer.as_ptr(), second.buffer.len()), (at, len));
-    second.rest();
-    assert_eq!(second.buffer.len(), 0, "all of it was walked");
+    let mut memory = second.into_memory();
+    memory.rest();
+    assert_eq!(memory.buffer.len(), 0);
 }
 
 #[test]

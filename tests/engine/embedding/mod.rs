@@ -2,6 +2,8 @@
 
 mod cuts;
 mod handles;
+mod outside;
+mod readers;
 mod retention;
 mod space;
 mod surroundings;

@@ -57,6 +57,8 @@ fn records(name: &str, log: &Log, out: &mut impl Write) -> io::Result<()> {
                 let id = id_of(name, &record.payload);
                 say(out, &Shown::Record { log: name.to_owned(), offset, id, len })?;
             }
+            // That it has stopped was said above.
+            Err(plimsoll::error::ReadError::Stopped(_)) if log.stopped().is_some() => break,
             Ok(None) => break,
             Err(error) => return say(out, &stopped(one_line(&error))),
         }

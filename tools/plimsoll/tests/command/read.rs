@@ -244,3 +244,51 @@ fn damage_is_told_after_what_stands_before_it() {
         told.says(&["damaged at byte 28192"]);
     }
 }
+
+#[test]
+fn a_cut_behind_what_was_printed_ends_the_command_and_one_ahead_is_followed() {
+    use plimsoll::{LogOptions, Node, NodeOptions, Offset};
+    for (cut, follow) in [(0, ""), (1, ""), (1, " --follow"), (2_899, "")] {
+        let dir = Dir::new();
+        let lines = |letter: &str, count| (letter.repeat(999) + "\n").repeat(count);
+        feed("append {} a", &dir.data(), lines("o", 2_900).as_bytes()).exits(0);
+        let cut_at = |offset, letter| {
+            let node = Node::open(dir.data(), NodeOptions::private()).unwrap();
+            let log = node.open_log(&"a".parse().unwrap(), LogOptions::default()).unwrap();
+            log.truncate_from(Offset(offset)).unwrap();
+            node.close().unwrap();
+            feed("append {} a", &dir.data(), lines(letter, 200).as_bytes()).exits(0);
+        };
+        cut_at(2_899, "o");
+        let mut child = spawn(&format!("read {{}} a{follow}"), &dir.data());
+        // The full pipe holds it up.
+        child.stdout.as_mut().unwrap().read_exact(&mut [0; 2_000]).unwrap();
+        let mut listing = spawn("inspect {} --records", &dir.data().join("logs/a"));
+        listing.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        cut_at(cut, "n");
+        let dropped = format!("the records from {cut} on were dropped");
+        support::finish(listing).exits(3).says(&[&dropped]);
+        let told = support::finish(child);
+        if cut < 2 {
+            assert!(!told.text().contains('n'));
+            told.exits(3).says(&[&dropped]);
+        } else {
+            assert!(told.exits(0).text() == lines("o", cut as usize - 2) + &lines("n", 200));
+        }
+    }
+}
+
+#[test]
+fn reading_leaves_a_short_last_file_short() {
+    let dir = Dir::new();
+    feed("append {} a", &dir.data(), b"one\n").exits(0);
+    let file = &support::segments(&dir.data(), "a")[0];
+    let mut bytes = std::fs::read(file).unwrap();
+    // No checkpoint, as after a crash.
+    bytes[4_096..8_192].fill(0);
+    std::fs::write(file, &bytes[..12_288]).unwrap();
+    for line in ["logs {}", "read {} a"] {
+        run(line, &dir.data());
+        run("verify {}", &dir.data()).exits(1).says(&["the file ends here"]);
+    }
+}

@@ -72,7 +72,7 @@ impl Inspect {
             return hex::run(&self.path, which, as_json);
         }
         let report = engine::segment(&OsFileSystem, &placed(&self.path), &settle);
-        self.print_segment(&report, None, as_json)?;
+        self.print_segment(&report, engine::sealed_end(&OsFileSystem, &report.path), as_json)?;
         verdict(report.outcome, &report.findings)
     }
 
@@ -97,6 +97,12 @@ impl Inspect {
 
     fn log(&self, as_json: bool) -> Result<(), Failure> {
         let depth = if self.records { Depth::Records } else { Depth::Ends };
+        // The files are listed one after the other. A reader at the end learns whether the log was cut meanwhile.
+        let view = self.records.then(|| super::view::look(&self.path, true).ok()).flatten();
+        let at_end = view.and_then(|view| {
+            let end = view.end();
+            engine::LogReader::in_view(view, end).ok()
+        });
         let report = engine::log(&OsFileSystem, &self.path, depth, &settle);
         if let Some(which) = self.hex {
             let Which::Offset(offset) = which else {
@@ -120,10 +126,16 @@ impl Inspect {
         }
         for entry in &report.segments {
             if let Some(segment) = &entry.report {
-                self.print_segment(segment, entry.end.filter(|_| entry.sealed), as_json)?;
+                let removed = (entry.role == Role::Remove).then_some(entry.base);
+                self.print_segment(
+                    segment,
+                    removed.or(entry.end.filter(|_| entry.sealed)),
+                    as_json,
+                )?;
             }
         }
-        verdict(report.outcome, &report.findings)
+        verdict(report.outcome, &report.findings)?;
+        Ok(at_end.map_or(Ok(()), |mut reader| reader.look())?)
     }
 }
 

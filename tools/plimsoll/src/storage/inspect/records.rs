@@ -16,7 +16,13 @@ const SHOWN: usize = 40;
 /// Prints the records of a file. What stands at `end` or behind it a heal cut off: it is marked. A break is told where it is; whether it is damage is for the file's report to say.
 pub(crate) fn print(path: &Path, end: Option<Offset>, as_json: bool) -> Result<(), Failure> {
     let mut out = output::bulk()?;
-    let records = inspect::records(&OsFileSystem, path)?;
+    let records = match inspect::records(&OsFileSystem, path) {
+        Err(error) if error.io().kind() == std::io::ErrorKind::NotFound => {
+            output::note(format_args!("{}: went away since it was listed", path.display()));
+            return Ok(());
+        }
+        other => other?,
+    };
     for item in records {
         let line = match item? {
             Item::Record(record) => {

@@ -4,13 +4,15 @@ mod print;
 mod since;
 
 use crate::output;
-use crate::output::failure::Failure;
+use crate::output::failure::{Exit, Failure};
 use crate::output::numbers;
 use crate::output::numbers::whole;
 use crate::signals::Interrupt;
-use crate::storage::view::{self, Records, Store, Unsettled, View};
+use crate::storage::view::{self, Store, Unsettled, View};
 use clap::Args;
+use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::error::ReadError;
+use plimsoll::inspect::LogReader;
 use plimsoll::{LogName, Offset};
 use print::Form;
 use std::io::Write;
@@ -24,7 +26,8 @@ const FOLLOW_STEP: Duration = Duration::from_millis(100);
 ///
 /// Prints only durable records, by default from the log's first one on. With --json a record is an object with `offset`, `time`,
 /// `headers`, and `payload` if that is text, otherwise `payload_base64`. Works while another process appends. Its last records
-/// appear after the next append, or after some seconds without one, because only then are they known to be durable.
+/// appear after the next append, or after some seconds without one, because only then are they known to be durable. If that
+/// process drops records that were printed, the command says so and ends with exit code 3.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -65,17 +68,17 @@ impl Read {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         let store = Store::open(&self.dir)?;
         let dir = store.log_dir(&self.log)?;
-        let (view, unsettled) = view::settled(&store, &self.log, &dir, self.unconfirmed)?;
+        let (mut view, unsettled) = view::settled(&store, &self.log, &dir, self.unconfirmed)?;
         if let Some(why) = unsettled {
             self.note_hidden(&view, why);
         }
         let interrupt = if self.follow { Some(Interrupt::watch()?) } else { None };
-        let start = self.start(&view)?;
+        let start = self.start(&mut view)?;
         // "Not there yet" would deny what was confirmed behind the damage.
         if let Some(damage) = view.damage().filter(|_| start > view.end()) {
             return Err(damage.clone().into());
         }
-        let records = view::records(view, start)?;
+        let records = LogReader::in_view(view, start)?;
         self.print(records, self.form(as_json), interrupt.as_ref())
     }
 
@@ -88,11 +91,13 @@ impl Read {
         }
     }
 
-    fn start(&self, view: &View) -> Result<Offset, Failure> {
-        match (self.from, self.since) {
-            (Some(from), _) => Ok(Offset(from)),
-            (None, Some(millis)) => view::since(view, millis),
-            (None, None) => Ok(view.head()),
+    fn start(&self, view: &mut View) -> Result<Offset, Failure> {
+        let Some(millis) = self.since else { return Ok(self.from.map_or(view.head(), Offset)) };
+        loop {
+            match view.offset_for_time(millis, SystemClock.unix_millis()) {
+                Err(ReadError::Gone { .. }) => *view = view::look(view.dir(), self.unconfirmed)?,
+                found => return Ok(found?),
+            }
         }
     }
 
@@ -118,7 +123,7 @@ impl Read {
 
     fn print(
         &self,
-        mut records: Records,
+        mut records: LogReader,
         form: Form,
         interrupt: Option<&Interrupt>,
     ) -> Result<(), Failure> {
@@ -133,9 +138,6 @@ impl Read {
                 }
                 Ok(None) => {
                     out.flush().map_err(fail)?;
-                    if let Some(damage) = records.log().damage() {
-                        return Err(damage.clone().into());
-                    }
                     let Some(interrupt) = interrupt else { break };
                     if !self.wait(&mut records, interrupt)? {
                         break;
@@ -148,7 +150,6 @@ impl Read {
                     output::note(format_args!(
                         "{log}: records {wanted} to {last} are gone; reading goes on at {next}"
                     ));
-                    records.go_to(next);
                 }
                 Err(error) => {
                     // What comes before the damage is printed before the damage is told.
@@ -161,7 +162,7 @@ impl Read {
     }
 
     /// Waits until there is more; `false` if a signal came first.
-    fn wait(&self, records: &mut Records, interrupt: &Interrupt) -> Result<bool, Failure> {
+    fn wait(&self, records: &mut LogReader, interrupt: &Interrupt) -> Result<bool, Failure> {
         let mut pause = FOLLOW_STEP;
         loop {
             let start = Instant::now();
@@ -172,8 +173,15 @@ impl Read {
                 std::thread::sleep(FOLLOW_STEP.min(pause - start.elapsed().min(pause)));
             }
             let start = Instant::now();
-            view::refresh(records, self.unconfirmed)?;
-            if records.position() < records.log().end() || records.log().damage().is_some() {
+            let known = records.view().found().id;
+            records.look()?;
+            let view = records.view();
+            if known.is_some() && view.found().id != known || view.end() < records.position() {
+                let sentence =
+                    format!("{}: the log was deleted or repaired meanwhile", view.dir().display());
+                return Err(Failure::new(Exit::Io, sentence));
+            }
+            if records.position() < view.end() || view.damage().is_some() {
                 return Ok(true);
             }
             // A log of thousands of segments takes time to look at: a tenth of ours, and no more, goes there.

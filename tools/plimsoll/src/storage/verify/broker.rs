@@ -5,7 +5,7 @@ use crate::storage::inspect::settle;
 use crate::storage::view::{self, Store};
 use plimsoll::error::ReadError;
 use plimsoll::fs::OsFileSystem;
-use plimsoll::inspect::{Finding, Outcome};
+use plimsoll::inspect::{Finding, LogReader, Outcome};
 use plimsoll::segment::Found;
 use plimsoll::{LogName, Offset};
 use plimsoll_broker::catalogue::{BadCatalogue, Catalogue, Loader};
@@ -151,7 +151,7 @@ fn take_all(
     let file = dir.join(name);
     let view = view::look(&file, true).map_err(|_| None)?;
     let head = view.head();
-    let mut records = view::records(view, head).map_err(|_| None)?;
+    let mut records = LogReader::in_view(view, head).map_err(|_| None)?;
     let mut taken = |record: &Found<'_>| take(record).map_err(|why| (record.offset, why));
     let (offset, detail) = loop {
         match records.next_with(&mut taken) {
@@ -164,7 +164,7 @@ fn take_all(
                 break (wanted, LOST.to_owned());
             }
             // As the broker does.
-            Err(ReadError::Gone { next, .. }) => records.go_to(next),
+            Err(ReadError::Gone { .. }) => {}
             Err(_) => return Err(None),
         }
     };

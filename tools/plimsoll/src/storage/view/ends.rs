@@ -3,7 +3,7 @@
 use super::{Store, View};
 use crate::output::failure::Failure;
 use plimsoll::error::ReadError;
-use plimsoll::inspect::{Finding, Outcome};
+use plimsoll::inspect::{Finding, LogReader, Outcome};
 use plimsoll::{LogName, Offset};
 use plimsoll_broker::logs::ENDS;
 use plimsoll_broker::logs::ends::{self, Ends, Extent};
@@ -54,11 +54,10 @@ fn extent(view: &View) -> Extent {
 fn read(dir: &Path, known: &mut Ends) {
     let Ok(view) = super::look(dir, true) else { return };
     let head: Offset = view.head();
-    let Ok(mut records) = super::records(view, head) else { return };
+    let Ok(mut records) = LogReader::in_view(view, head) else { return };
     loop {
         match records.next_with(|record| drop(ends::apply(known, record.payload))) {
-            Ok(Some(())) => {}
-            Err(ReadError::Gone { next, .. }) => records.go_to(next),
+            Ok(Some(())) | Err(ReadError::Gone { .. }) => {}
             Ok(None) | Err(_) => return,
         }
     }

@@ -1,19 +1,16 @@
 //! Logs as they can be read without owning them: no lock, nothing opened for writing.
 
 mod ends;
-mod records;
 mod settle;
 mod store;
 
 pub(crate) use ends::{is_of_cluster, missing};
-pub(crate) use records::{Records, records, refresh, since};
 pub(crate) use settle::{Unsettled, recover, settled};
 pub(crate) use store::Store;
 
 use crate::output::failure::{Exit, Failure};
 use crate::storage::cost::Cost;
 use plimsoll::fs::OsFileSystem;
-use plimsoll::inspect::Held;
 pub(crate) use plimsoll::inspect::LogView as View;
 use plimsoll::recovery::RecoverError;
 use std::path::Path;
@@ -29,7 +26,7 @@ pub(crate) fn look(dir: &Path, unconfirmed: bool) -> Result<View, Failure> {
 
 /// What the files cost against what they hold. A segment that is full counts as its file, as it is not read for this.
 pub(crate) fn cost(view: &View) -> Result<Cost, Failure> {
-    Cost::of_dir(view.dir(), Held::of(view.found()))
+    Cost::of_dir(view.dir(), view.held())
 }
 
 impl From<RecoverError> for Failure {
