@@ -10,7 +10,7 @@
 source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
 readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests CLONE=$SCRATCH/clone
-readonly RELEASES=(2173a34 24d5fc9) FULL=${PLIMSOLL_FULL:-0}
+readonly RELEASES=(2173a34 24d5fc9 a2ae316) FULL=${PLIMSOLL_FULL:-0}
 HOSTS=$TOOLS/hosts-$(python3 --version | tr -d ' ')
 cd "$ROOT"
 export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 SKIPPED=$TARGET/skipped.txt npm_config_prefer_offline=true
@@ -184,8 +184,9 @@ released_suites() {
         cd "$SCRATCH/node-2/$commit"
         suites "$commit-node" 3 node node_only.py
         [[ $commit == 2173a34 ]] || FAKE=1 side "$commit-node-fake" suite node test_jobs.py test_publish.py test_worker.py
+        # All releases at once would starve the tests that have a real clock.
+        join
     done
-    join
 }
 
 # together FUNCTION…
@@ -228,6 +229,7 @@ install_once "$HOSTS" "$(cksum <"$TESTS/requirements.txt")" \
 servers=(gunicorn-sync gunicorn-threads gunicorn-gevent uvicorn) releases=()
 if command -v uwsgi >/dev/null; then servers+=(uwsgi uwsgi-threads); else skipped "the Python client under uWSGI: it is not installed"; fi
 for commit in "${RELEASES[@]}"; do
+    [[ $FULL == 1 || $commit == "${RELEASES[-1]}" ]] || continue
     if git cat-file -e "$commit^{commit}" 2>/dev/null; then
         unpack_release "$commit"
         releases+=("$commit")
@@ -249,5 +251,6 @@ if [[ $FULL == 1 ]]; then
     together in_web_servers
     together in_node_hosts
 else
-    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, node_hosts.py, and the whole suite under ${servers[*]}"
+    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, the typed programs of all but the last," \
+        "node_hosts.py, and the whole suite under ${servers[*]}"
 fi

@@ -8,10 +8,12 @@ use ring::hmac;
 use serde_json::{Value, json};
 use std::mem::ManuallyDrop;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use testkit::until_long as until;
+
+const LAST: &str = "a2ae316";
 
 /// Of the cluster, and of the webhook.
 const SECRET: &[u8] = b"a secret for this test and for nothing else";
@@ -89,6 +91,29 @@ impl Opened<'_> {
         if self.has_jobs() {
             self.has_schedule_unique_key_webhook_and_exchange();
         }
+        if self.stored["groups"] == true {
+            self.has_large_message_debounce_and_group();
+        }
+    }
+
+    fn has_large_message_debounce_and_group(&self) {
+        let take = |queue: &str| {
+            let message = until(queue, || {
+                let got = self.admin(&format!("POST /queue/{queue}/receive"), r#"{"max":1}"#);
+                got["messages"].get(0).cloned()
+            });
+            let ack = json!({ "receipt": message["receipt"] }).to_string();
+            assert_eq!(self.admin(&format!("POST /queue/{queue}/ack"), &ack)["result"], "done");
+            message["payload"].as_str().unwrap().to_owned()
+        };
+        let large = String::from_iter((0..400_000).map(|nth| format!("{:7},", nth % 977)));
+        assert!(take("large") == large, "the large message differs");
+        assert_eq!(take("debounced"), "newer");
+        // The first member was done before the recording.
+        assert_eq!(["grouped"; 3].map(take), ["member 1", "member 2", "last"]);
+        for queue in ["large", "debounced", "grouped"] {
+            assert_eq!(self.receive(queue, json!({})), [""; 0]);
+        }
     }
 
     /// Whether the release is 24d5fc9 or later.
@@ -153,10 +178,23 @@ fn a_broker_of_each_release_opens() {
 }
 
 #[test]
-fn a_cluster_of_each_release_opens() {
+fn a_cluster_of_the_last_release_opens() {
+    clusters_open(|release| release.ends_with(LAST));
+}
+
+#[test]
+#[ignore = "second tier"]
+fn a_cluster_of_each_earlier_release_opens() {
+    clusters_open(|release| !release.ends_with(LAST));
+}
+
+fn clusters_open(is_wanted: fn(&Path) -> bool) {
     // The nodes know each other by their addresses, so only one such test can run on a machine.
     let _claim = until("the addresses are free", || TcpListener::bind("127.0.71.254:27273").ok());
-    for (release, stored, clock) in recorded("features.tar.gz", "cluster") {
+    let mut clusters = recorded("features.tar.gz", "cluster");
+    clusters.retain(|(release, ..)| is_wanted(release));
+    assert!(!clusters.is_empty());
+    for (release, stored, clock) in clusters {
         let (scratch, _) = unpacked(&release, "features");
         let start = &|number: u8| {
             let data = scratch.path().join(format!("node{number}"));
