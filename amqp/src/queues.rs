@@ -15,7 +15,7 @@ use crate::server::stopped;
 use crate::wire::Value;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use plimsoll_broker_core::api::{Band, Fault, NewMessage};
+use plimsoll_broker_core::api::{Band, Fault, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
 use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
@@ -206,7 +206,9 @@ impl Queues {
 
     /// False while its cluster has a node of an earlier version. Routing goes by the last answer.
     pub(crate) async fn is_upgraded(&self) -> bool {
-        if !self.is_upgraded.load(Relaxed) && Box::pin(self.service.has_format(3)).await {
+        if !self.is_upgraded.load(Relaxed)
+            && Box::pin(self.service.has(Feature::AmqpArguments)).await
+        {
             self.is_upgraded.store(true, Relaxed);
         }
         self.is_upgraded.load(Relaxed)

@@ -10,6 +10,7 @@ mod config;
 mod contradictions;
 mod dead;
 mod fault;
+mod feature;
 mod find;
 pub(crate) mod group;
 mod label;
@@ -38,6 +39,9 @@ pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
 };
 pub use fault::{Fault, FaultKind, Full};
+#[doc(hidden)]
+pub use feature::Feature;
+pub(crate) use feature::needs_upgrade;
 #[doc(hidden)]
 pub use find::{Fit, Hit, Hits, MessageWaits, Query, job_name};
 pub(crate) use find::{JOB_HEADERS, job_header};

@@ -135,9 +135,6 @@ impl Webhook {
         Some(by.tenant.clone().unwrap_or_else(|| format!("token:{:016x}", by.token)))
     }
 
-    /// The cluster's format from which all nodes read what [`Webhook::newer_part`] names.
-    pub(crate) const NEWER_FORMAT: u32 = 3;
-
     /// What it has that earlier versions cannot read.
     pub(crate) fn newer_part(&self) -> Option<&'static str> {
         let is_public = self.keys().any(|key| matches!(key, WebhookKey::Public(_)));

@@ -2,8 +2,8 @@
 
 use super::{Broker, check_receipts, dead};
 use crate::api::{
-    DeadFilter, DeadGroup, DeadGroups, DeadMessage, Fault, Seq, Settled, TRACE_MAX, Trace, Verb,
-    error_group,
+    DeadFilter, DeadGroup, DeadGroups, DeadMessage, Fault, Feature, Seq, Settled, TRACE_MAX, Trace,
+    Verb, error_group,
 };
 use crate::name::QueueName;
 use crate::outcome::{Entry, Missing, unread};
@@ -62,7 +62,7 @@ impl Tally {
 impl Broker {
     /// No node is left that does not know the logs of traces.
     pub(crate) async fn keeps_traces(&self) -> bool {
-        self.inner.results.traces.is_replicated() || self.is_upgraded().await
+        self.inner.results.traces.is_replicated() || self.has(Feature::ReplicatedResults).await
     }
 
     /// A nack or a rejection, with a stack trace.

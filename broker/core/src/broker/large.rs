@@ -1,7 +1,7 @@
 //! Whether a large message can be stored.
 
 use super::{Broker, BrokerOptions};
-use crate::api::{Fault, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
+use crate::api::{Fault, Feature, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::message::long_envelope;
 use crate::name::QueueName;
 use crate::owner::{LargeMessages, VolumeSize, check_room, check_size};
@@ -9,8 +9,6 @@ use crate::task::{Boxed, boxed, on_other_thread};
 use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
 use std::time::Duration;
 
-/// The first format of a cluster that has logs of parts.
-pub(super) const FORMAT: u32 = 3;
 /// What a record needs beside its payload, and a file beside its records.
 const HEADERS_ROOM: u64 = 22 << 10;
 const FILE_HEADER: u64 = 8 << 10;
@@ -71,13 +69,13 @@ impl Broker {
 
     pub(super) async fn check_reads_parts(&self) -> Result<(), Fault> {
         if let Some(cluster) = self.cluster()
-            && cluster.format().await < FORMAT
+            && !cluster.has(Feature::LargeMessages).await
         {
             let max = self.inner.owners.large.inline_max();
             let what = format!(
                 "a message can have more than {max} bytes, or AMQP properties above 12 KiB,"
             );
-            cluster.check_format(FORMAT, &what).await?;
+            cluster.require(Feature::LargeMessages, &what).await?;
         }
         self.inner.registry.set_older_nodes(false);
         Ok(())

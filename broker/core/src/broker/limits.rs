@@ -2,7 +2,7 @@
 
 use super::catalogue::{Unchanged, again};
 use super::{Broker, Section, detached, in_time};
-use crate::api::{Fault, NewMessage, Rates, Setting, merge_patch};
+use crate::api::{Fault, Feature, NewMessage, Rates, Setting, merge_patch};
 use crate::audit::Action;
 use crate::catalogue::{AdminChange, Record, tenants_of};
 use crate::name::QueueName;
@@ -13,8 +13,6 @@ use plimsoll::Limits;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The cluster's format from which all nodes read a patch of the kept rates.
-const PATCHES: u32 = 3;
 /// Kept rates with at most so many tenants are written whole, which earlier versions can read.
 const WHOLE_TENANTS: usize = 100;
 
@@ -116,11 +114,7 @@ impl Broker {
                 let (planned, kept) =
                     (settings.plan_rates(patch)?, &keeper.catalogue.admin().rates);
                 if let Some(patch) = patch.as_object().filter(|of| !merge_patch::has(kept, of)) {
-                    let all_read_patches = match self.cluster() {
-                        Some(cluster) => cluster.format().await >= PATCHES,
-                        None => true,
-                    };
-                    let change = if all_read_patches
+                    let change = if self.has(Feature::RatePatches).await
                         && tenants_of(kept).is_some_and(|of| of.len() > WHOLE_TENANTS)
                     {
                         AdminChange::RatesPatch(patch.clone())

@@ -57,7 +57,7 @@ use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
     Attributes, Consumer, Declaration, Declared, Deleted, Exemptions, Explained, ExtraSettings,
-    Fault, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings,
+    Fault, Feature, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings,
     QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled,
     StoredMessage, Verb, bounds,
 };
@@ -464,7 +464,10 @@ impl Broker {
             crate::message::check_within(one, max)?;
         }
         if messages.iter().any(|of| Duration::from_millis(of.delay_ms) > RETRY_DELAY_MAX) {
-            Box::pin(self.check_upgraded("a delay can be longer than 15 days")).await?;
+            Box::pin(
+                self.check_upgraded(Feature::LongDelays, "a delay can be longer than 15 days"),
+            )
+            .await?;
         }
         let (listed, begun) = (self.inner.registry.find(name)?, self.inner.time.elapsed());
         messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
-use crate::api::{Fault, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
+use crate::api::{Fault, Feature, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -200,7 +200,7 @@ impl Broker {
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
                 }
                 Record::Schedule(mut saved) if saved.queue == *name => {
-                    if !self.all_read_payers().await {
+                    if !self.has(Feature::SchedulePayers).await {
                         saved.schedule.payer = None;
                     }
                     let (definition, max) = (&saved.schedule.definition, self.bounds().payload_max);
@@ -219,8 +219,7 @@ impl Broker {
             .messages
             .iter()
             .any(|(of, _)| of.content.priority.priority() == crate::api::Band::TOP)
-            && let Some(cluster) = self.cluster()
-            && cluster.format().await < 3
+            && !self.has(Feature::AmqpArguments).await
         {
             return Err(invalid(
                 "a message can have priority 10 only when all nodes of the cluster are upgraded",

@@ -1,17 +1,14 @@
 //! The progress of messages in flight, and whether they are cancelled.
 
 use super::{Broker, check_receipts};
-use crate::api::{Fault, FoundState, Hits, Running, Seq, Settled};
+use crate::api::{Fault, Feature, FoundState, Hits, Running, Seq, Settled};
 use crate::name::QueueName;
 use crate::owner::{Command, Report};
-
-/// The first format of a cluster that has the mark of a cancelled delivery.
-const FORMAT: u32 = 3;
 
 impl Broker {
     pub(crate) async fn check_cancels_running(&self) -> Result<(), Fault> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
-        cluster.check_format(FORMAT, "a message in flight can be cancelled").await
+        cluster.require(Feature::RunningJobs, "a message in flight can be cancelled").await
     }
 
     pub(crate) async fn note_progress(

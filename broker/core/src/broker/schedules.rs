@@ -3,16 +3,13 @@
 use super::catalogue::Replication;
 use super::{Broker, detached};
 use crate::access::Principal;
-use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, Seq};
+use crate::api::{Fault, Feature, ScheduleDefinition, ScheduleSelection, Seq};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo, ScheduleCommand, Shown};
 use crate::share::Who;
 use crate::task::spawn_blocking;
 use crate::timetable::{Setter, has_open_step};
-
-/// The cluster's format from which all nodes read a schedule's payer, and steps such as `0/5`.
-const PAYERS: u32 = 3;
 
 /// Checks a schedule as far as that can be done without a broker.
 ///
@@ -23,26 +20,19 @@ pub fn check_schedule(name: &QueueName, definition: &ScheduleDefinition) -> Resu
 }
 
 impl Broker {
-    /// No node of an earlier version may run.
-    pub(crate) async fn is_upgraded(&self) -> bool {
+    /// Whether all nodes have the feature. A single broker has every feature.
+    pub(crate) async fn has(&self, feature: Feature) -> bool {
         match self.cluster() {
-            Some(cluster) => cluster.is_upgraded().await,
+            Some(cluster) => cluster.has(feature).await,
             None => true,
         }
     }
 
     /// Refuses what a node of an earlier version would get wrong, while one may run.
-    pub(crate) async fn check_upgraded(&self, what: &str) -> Result<(), Fault> {
+    pub(crate) async fn check_upgraded(&self, feature: Feature, what: &str) -> Result<(), Fault> {
         match self.cluster() {
-            Some(cluster) => cluster.check_upgraded(what).await,
+            Some(cluster) => cluster.check_upgraded(feature, what).await,
             None => Ok(()),
-        }
-    }
-
-    pub(super) async fn all_read_payers(&self) -> bool {
-        match self.cluster() {
-            Some(cluster) => cluster.format().await >= PAYERS,
-            None => true,
         }
     }
 
@@ -74,15 +64,17 @@ impl Broker {
         definition: ScheduleDefinition,
         (principal, payer): (&Principal, Option<Who>),
     ) -> Result<(Shown, bool), Fault> {
-        self.check_upgraded("schedules work").await?;
-        let is_upgraded = self.all_read_payers().await;
-        if !is_upgraded && definition.cron.as_deref().is_some_and(has_open_step) {
+        self.check_upgraded(Feature::Schedules, "schedules work").await?;
+        let has_payers = self.has(Feature::SchedulePayers).await;
+        if !self.has(Feature::OpenCronSteps).await
+            && definition.cron.as_deref().is_some_and(has_open_step)
+        {
             let why = "cron: until all nodes of the cluster are upgraded, a step needs a range, as in 0-59/5";
             return Err(Fault::Invalid(why.into()));
         }
         let setter = Box::new(Setter {
             tenant: principal.tenant.clone(),
-            payer: payer.filter(|of| is_upgraded && (of.tier.is_some() || self.limiter().is_on())),
+            payer: payer.filter(|of| has_payers && (of.tier.is_some() || self.limiter().is_on())),
             prefix: principal.grant.prefix.clone(),
             is_operator: principal.grant.has(crate::access::Right::Admin)
                 && principal.tenant.is_none()

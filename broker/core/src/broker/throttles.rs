@@ -3,8 +3,8 @@
 use super::cluster::lending::{LENDER, Lending, ask, waits_for};
 use super::{Broker, Received, check_receipts, in_time, owners};
 use crate::api::{
-    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, Limit,
-    NoMessages, QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
+    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, Feature, HOLD_MAX, HoldScope,
+    Limit, NoMessages, QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
 };
 use crate::audit::counted;
 use crate::name::QueueName;
@@ -87,10 +87,7 @@ impl Broker {
         check_receipts(&receipts)?;
         bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
         error.truncate(error.floor_char_boundary(crate::event::ERROR_MAX));
-        let is_stored = match self.cluster() {
-            Some(cluster) => cluster.format().await >= 3,
-            None => true,
-        };
+        let is_stored = self.has(Feature::Postponing).await;
         let nack = |queue, answer| {
             Command::Throttle(
                 queue,

@@ -7,7 +7,7 @@ pub(super) use nodes::serve;
 
 use super::caller::Local;
 use super::{Caller, Error, IfMatch, Operation};
-use crate::api::Fault;
+use crate::api::{Fault, Feature};
 use crate::backup::{self, Failed, Hash, Record};
 use crate::broker::backup::failed;
 use crate::broker::{RestoreNeeds, RestorePart, restore};
@@ -70,7 +70,7 @@ fn unavailable(failed: Failed) -> Error {
 impl Caller {
     async fn check_backup(&self) -> Result<(), Error> {
         self.check_serving(Operation::Administer).await?;
-        if !self.broker().is_upgraded().await {
+        if !self.broker().has(Feature::Backups).await {
             return Err(Error::invalid("backups and restores need all nodes upgraded"));
         }
         Ok(())

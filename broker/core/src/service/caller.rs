@@ -3,7 +3,7 @@
 use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
 use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
-use crate::api::{Exemptions, Explained, Fault, FaultKind, QueueSummary};
+use crate::api::{Exemptions, Explained, Fault, FaultKind, Feature, QueueSummary};
 use crate::broker::{Actor, Broker, Route};
 use crate::json;
 use crate::name::QueueName;
@@ -104,14 +104,14 @@ impl Caller {
         &self.principal.sharer
     }
 
-    /// False while a node of an earlier version may lead the queue.
+    /// False while a node without the feature may lead the queue.
     #[doc(hidden)]
-    pub async fn has_current_leader(&self, queue: &QueueName) -> bool {
+    pub async fn leader_has(&self, queue: &QueueName, feature: Feature) -> bool {
         let Some(cluster) = self.broker().cluster() else { return true };
         match self.route_now(super::forward::Target::Queue(queue)) {
             Some(Route::Here) => true,
-            Some(Route::There(leader)) => cluster.format_of(leader.node).await >= 3,
-            None => cluster.format().await >= 3,
+            Some(Route::There(leader)) => feature.is_in(cluster.format_of(leader.node).await),
+            None => cluster.has(feature).await,
         }
     }
 

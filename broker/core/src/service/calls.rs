@@ -146,7 +146,7 @@ calls! {
     Consume, Settle, Queue: ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
     /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.
     Consume, Settle, Queue: nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
-    /// Delays messages without using their attempts. Only if [`Caller::has_current_leader`].
+    /// Delays messages without using their attempts. Only if [`Caller::leader_has`] that feature.
     #[doc(hidden)]
     Consume, Settle, Queue: postpone(receipts: Vec<String>, error: String, time: Duration) -> Vec<Settled>;
     /// Keeps the cause of a hold for `explain`. Nodes of earlier versions lack it.

@@ -2,6 +2,7 @@
 
 use super::forward::{not_taken, unanswered};
 use super::{Error, Service, methods};
+use crate::api::Feature;
 use crate::broker::Cluster;
 use crate::name::QueueName;
 use crate::rpc::{Failed, Lane, Method, Packet};
@@ -20,16 +21,13 @@ impl Service {
             cluster.route(None, Cluster::deadline()).await?;
         }
         self.check_ready()?;
-        Ok(self.broker.check_upgraded("clients can connect over AMQP").await?)
+        Ok(self.broker.check_upgraded(Feature::Amqp, "clients can connect over AMQP").await?)
     }
 
-    /// Whether all nodes read this format of the cluster. A single broker reads all.
+    /// Whether all nodes have the feature. A single broker has every feature.
     #[doc(hidden)]
-    pub async fn has_format(&self, format: u32) -> bool {
-        match self.broker.cluster() {
-            Some(cluster) => cluster.format().await >= format,
-            None => true,
-        }
+    pub async fn has(&self, feature: Feature) -> bool {
+        self.broker.has(feature).await
     }
 
     /// Applies the queues, exchanges and bindings that any node has confirmed.

@@ -2,7 +2,7 @@
 
 use super::caller::Local;
 use super::{Caller, Error, ErrorKind};
-use crate::api::{Cancelled, FaultKind, Running, Seq, Settled, Verb};
+use crate::api::{Cancelled, FaultKind, Feature, Running, Seq, Settled, Verb};
 use crate::name::QueueName;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Caller {
     /// What is known of a message beside its lease.
     #[doc(hidden)]
     pub async fn running(&self, name: &QueueName, seq: Seq) -> Result<Running, Error> {
-        if !self.has_current_leader(name).await {
+        if !self.leader_has(name, Feature::RunningJobs).await {
             return Ok(Running::default());
         }
         self.show_running(name, seq).await
@@ -43,7 +43,7 @@ impl Caller {
         };
         let mut cancelled = Vec::new();
         if (!progress.is_empty() || results.contains(&Settled::Gone))
-            && self.has_current_leader(name).await
+            && self.leader_has(name, Feature::RunningJobs).await
         {
             let later = self.note_progress(name, receipts.to_vec(), progress.to_vec()).await?;
             for (nth, (result, (now, is_cancelled))) in results.iter_mut().zip(later).enumerate() {

@@ -4,7 +4,8 @@ use super::caller::Local;
 use super::{Caller, Error, ErrorKind, Operation, rights};
 use crate::access::Right;
 use crate::api::{
-    Fault, FaultKind, ScheduleDefinition, SchedulePage, ScheduleSelection, ScheduleView, Seq,
+    Fault, FaultKind, Feature, ScheduleDefinition, SchedulePage, ScheduleSelection, ScheduleView,
+    Seq,
 };
 use crate::broker::Shown;
 use crate::name::QueueName;
@@ -24,7 +25,7 @@ impl Caller {
     /// Not all nodes of the cluster are upgraded.
     pub async fn check_schedules(&self) -> Result<(), Error> {
         self.check_serving(Operation::Identify).await?;
-        Ok(self.broker().check_upgraded("schedules work").await?)
+        Ok(self.broker().check_upgraded(Feature::Schedules, "schedules work").await?)
     }
 
     /// A page of the schedules of one queue, or of all queues whose names have a prefix. `after` is from the page before.
@@ -46,7 +47,7 @@ impl Caller {
         let after = after.map(|text| cursor(text).ok_or_else(wrong)).transpose()?;
         let (own, limit) = (&self.grant().prefix, limit.clamp(1, PAGE_MAX));
         let prefix = if own.starts_with(prefix) { own } else { prefix }.to_owned();
-        if !prefix.starts_with(own) || !self.broker().is_upgraded().await {
+        if !prefix.starts_with(own) || !self.broker().has(Feature::Schedules).await {
             return Ok(SchedulePage::default());
         }
         // One more says whether there is another page.

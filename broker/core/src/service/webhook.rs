@@ -5,7 +5,8 @@ use super::{Caller, Error, ErrorKind, Hold, Operation, Refusal, Service};
 use crate::access::webhook::{Headers, Signed, is_probe, signing_headers, verify};
 use crate::access::{Digest, Grant, Right, network_of};
 use crate::api::{
-    Fault, FaultKind, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook, WebhookSender, WebhookSetter,
+    Fault, FaultKind, Feature, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook, WebhookSender,
+    WebhookSetter,
 };
 use crate::name::QueueName;
 use crate::task::spawn_blocking;
@@ -151,10 +152,7 @@ impl Local<'_> {
         let Grant { tenant, tier, .. } = self.grant.clone();
         // An operator who changes a tenant's secret does not take its bill over.
         let is_operator = self.grant.has(Right::Admin) && tenant.is_none() && tier.is_none();
-        let can_store = match self.broker.cluster() {
-            Some(cluster) => cluster.format().await >= Webhook::NEWER_FORMAT,
-            None => true,
-        };
+        let can_store = self.broker.has(Feature::WebhookOptions).await;
         if let Some(digest) = self.caller.principal.digest.filter(|_| can_store && !is_operator) {
             hook.set_by = Some(WebhookSetter { token: digest.number(), tenant, tier });
         }

@@ -2,8 +2,8 @@
 
 use super::{Call, Given, field, number, rates};
 use crate::api::{
-    Declaration, Fault, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running, SETTLE_MAX,
-    Settled, StoredMessage, Verb, WHOLE_BYTES_HEADER,
+    Declaration, Fault, Feature, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running,
+    SETTLE_MAX, Settled, StoredMessage, Verb, WHOLE_BYTES_HEADER,
 };
 use crate::broker::Received;
 use crate::http::answer::Answer;
@@ -153,7 +153,7 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
         (Some(time), scope, None) => {
             let (receipts, single) = receipts;
             let (caller, queue) = (&call.caller, call.queue()?);
-            if alone && !caller.has_current_leader(queue).await {
+            if alone && !caller.leader_has(queue, Feature::Postponing).await {
                 return Err(Problem::invalid("alone needs a leader of version 0.3.0 or later"));
             }
             let results = match alone {

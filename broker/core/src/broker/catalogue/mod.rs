@@ -16,7 +16,7 @@ pub(crate) use routing::RoutingError;
 use super::owners::Owners;
 use super::settings::Settings;
 use crate::access::Keyring;
-use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
+use crate::api::{Fault, Feature, QueueConfig, QueueId, QueueSettings, Throttle};
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::Catalogue;
@@ -39,7 +39,11 @@ pub(super) trait Replication: std::fmt::Debug + Send + Sync {
     /// Refuses unless this node leads a shard.
     fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>>;
     /// Refuses a feature while a node may run that lacks it.
-    fn check_upgraded<'a>(&'a self, what: &'a str) -> Boxed<'a, Result<(), Fault>>;
+    fn check_upgraded<'a>(
+        &'a self,
+        feature: Feature,
+        what: &'a str,
+    ) -> Boxed<'a, Result<(), Fault>>;
     /// The same for a queue's settings.
     fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>>;
     /// Claims and checks the new throttles of a queue's settings, before those are written.

@@ -1,7 +1,7 @@
 //! Changes of exchanges and bindings. The catalogue has the durable ones, and in a cluster all. Publishes read a copy that has all.
 
 use super::{Store, Unchanged, again};
-use crate::api::Fault;
+use crate::api::{Fault, Feature};
 use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
 use crate::routing::{CLUSTER_BYTES_MAX, Change, Destination, ENTRIES_MAX, Topology};
@@ -112,7 +112,7 @@ impl Store {
         let mut keeper = None;
         if let Some(cluster) = self.cluster() {
             keeper = Some(self.current().await?);
-            cluster.check_upgraded("there can be exchanges and bindings").await?;
+            cluster.check_upgraded(Feature::Amqp, "there can be exchanges and bindings").await?;
         }
         loop {
             {

@@ -1,8 +1,7 @@
 //! What a cluster does for the [catalogue](crate::broker::catalogue).
 
-use super::claims::needs_upgrade;
 use super::{Cluster, place};
-use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
+use crate::api::{Fault, Feature, QueueConfig, QueueId, QueueSettings, Throttle};
 use crate::broker::Inner;
 use crate::broker::catalogue::{Keeper, Replication, Store, Unchanged, WAIT, no_majority};
 use crate::catalogue::{AdminChange, Catalogue, Record};
@@ -146,34 +145,16 @@ impl Replication for Cluster {
         })
     }
 
-    fn check_upgraded<'a>(&'a self, what: &'a str) -> Boxed<'a, Result<(), Fault>> {
-        boxed(
-            async move { if self.is_upgraded().await { Ok(()) } else { Err(needs_upgrade(what)) } },
-        )
+    fn check_upgraded<'a>(
+        &'a self,
+        feature: Feature,
+        what: &'a str,
+    ) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move { feature.check(self.format().await, what) })
     }
 
     fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>> {
-        boxed(async move {
-            let (all, mut newer) =
-                (settings.all_fields(), QueueSettings::omitted_defaults().into_iter());
-            if let Some((name, _)) = newer.find(|(name, default)| all[*name] != *default) {
-                self.check_upgraded(&format!("a queue can have the setting {name}")).await?;
-            }
-            if settings.max_attempts == 0 {
-                self.check_upgraded("max_attempts can be 0").await?;
-            }
-            if let Some(part) = settings.webhook.as_ref().and_then(|of| of.newer_part())
-                && self.format().await < crate::api::Webhook::NEWER_FORMAT
-            {
-                return Err(super::claims::needs_upgrade(&format!("a webhook can have {part}")));
-            }
-            if settings.when_duplicate == crate::api::WhenDuplicate::Debounce
-                && self.format().await < 3
-            {
-                return Err(needs_upgrade("when_duplicate can be debounce"));
-            }
-            self.check_extra(&settings.extra).await
-        })
+        boxed(async move { settings.check_format(self.format().await) })
     }
 
     fn claim_all<'a>(
@@ -183,7 +164,8 @@ impl Replication for Cluster {
         throttles: &'a [Throttle],
     ) -> Boxed<'a, Result<(), Unchanged>> {
         boxed(async move {
-            self.check_upgraded("a queue can have the setting throttles").await?;
+            self.check_upgraded(Feature::SharedThrottles, "a queue can have the setting throttles")
+                .await?;
             let inner = self.inner()?;
             for throttle in throttles {
                 self.claim(&inner, Some(catalogue), queue.0, &throttle.name).await?;

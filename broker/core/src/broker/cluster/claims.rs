@@ -4,7 +4,7 @@
 use super::catalogue::in_task;
 use super::lending::{LENDER, ask};
 use super::{Cluster, lock};
-use crate::api::{Declaration, ExtraSettings, Fault, QueueId, Throttle};
+use crate::api::{Declaration, Fault, Feature, QueueId, Throttle, needs_upgrade};
 use crate::broker::catalogue::{Unchanged, again};
 use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
@@ -30,10 +30,6 @@ const LISTED_MAX: usize = 256;
 /// Numbers from here on stand for all queues of their shards. To every version they are queues that are yet to be declared.
 const WHOLE_SHARDS: u64 = (1 << 56) * SHARDS as u64;
 const PREFIX: &str = "throttle/";
-/// The cluster's format from which shards share throttles, and queues have them as a setting.
-const SHARING: u32 = 2;
-/// The cluster's format from which all nodes read every field of [`ExtraSettings`].
-const EXTRA_SETTINGS: u32 = 3;
 
 /// The claims that this node has seen.
 pub(super) type Known = Mutex<HashSet<(QueueId, String)>>;
@@ -88,10 +84,6 @@ fn joined(
     } else {
         all
     }
-}
-
-pub(super) fn needs_upgrade(what: &str) -> Fault {
-    Fault::Invalid(format!("{what} only when all nodes of the cluster are upgraded").into())
 }
 
 /// Sets the queues of a throttle, if its value has that revision.
@@ -156,7 +148,7 @@ impl Cluster {
                 if catalogue.is_none() { Some(inner.catalogue.current().await?) } else { None };
             let catalogue = catalogue.or(keeper.as_ref().map(|keeper| &keeper.catalogue));
             let lives = |queue| catalogue.is_none_or(|catalogue| lives(catalogue, queue));
-            let may_share = self.is_upgraded().await;
+            let may_share = self.has(Feature::SharedThrottles).await;
             all = joined(&all, queue, lives, may_share);
             if !may_share && shards(all.iter().copied()).len() > 1 {
                 return Err(needs_upgrade(&format!(
@@ -233,21 +225,6 @@ impl Cluster {
         let merged: Option<Throttle> = self.keep_asking(counter, question).await?;
         merged.inspect(|merged| inner.grantor.ledger().set_merged(merged));
         Ok(())
-    }
-
-    /// No node may run that lacks what came with the format [`SHARING`].
-    pub(crate) async fn is_upgraded(&self) -> bool {
-        self.format().await >= SHARING
-    }
-
-    /// Refuses settings that some node cannot read, as that node would stop following the catalogue.
-    pub(in crate::broker) async fn check_extra(&self, extra: &ExtraSettings) -> Result<(), Fault> {
-        match extra.without_defaults().keys().next() {
-            Some(name) if self.format().await < EXTRA_SETTINGS => {
-                Err(needs_upgrade(&format!("a queue can have the setting {name}")))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 use super::Cluster;
 use super::calls::Transfer;
 use super::routes::Route;
-use crate::api::{Fault, NewMessage, QueueId, Seq};
+use crate::api::{Fault, Feature, NewMessage, QueueId, Seq};
 use crate::broker::Inner;
 use crate::broker::owners::ask;
 use crate::broker::transfer::{self, Stored, not_done, refusal, step};
@@ -296,9 +296,9 @@ impl Cluster {
                 let mut copies = copies.into_iter().map(unpack).collect::<Result<Vec<_>, _>>()?;
                 listed.classify(&mut copies, &inner.time).await?;
                 let all = step(&listed, |to| Step::Arrive(Offset(number), copies, to)).await?;
-                let format = self.format().await;
+                let tells_conflicts = self.has(Feature::TransferConflicts).await;
                 let failure = |fault| match fault {
-                    Fault::UniqueKeyTaken if format >= 3 => Failure::UniqueKeyTaken,
+                    Fault::UniqueKeyTaken if tells_conflicts => Failure::UniqueKeyTaken,
                     other => other.into(),
                 };
                 Answer::Stored(all.into_iter().map(|one| one.map(drop).map_err(failure)).collect())

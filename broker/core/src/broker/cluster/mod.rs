@@ -28,7 +28,7 @@ pub(crate) use status::CatchingUp;
 pub use status::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 
 use super::{Broker, Inner};
-use crate::api::{AttentionItem, Fault};
+use crate::api::{AttentionItem, Fault, Feature};
 use crate::owner::{Files, Inbox, Layout, Shared};
 use crate::rpc;
 use crate::task::{Boxed, boxed, lock};
@@ -127,17 +127,21 @@ impl Cluster {
     }
 
     /// The format that all nodes read, as far as this node knows.
-    pub(crate) async fn format(&self) -> u32 {
+    async fn format(&self) -> u32 {
         self.running.look(|member| member.meta().format).await.unwrap_or(0)
     }
 
-    /// Refuses `what` unless all nodes read this format. A node that has just started may not know yet that they do.
-    pub(super) async fn check_format(&self, format: u32, what: &str) -> Result<(), Fault> {
-        let _ = tokio::time::timeout(Duration::from_secs(1), self.reaches_format(format)).await;
+    /// Whether all nodes have the feature.
+    pub(crate) async fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.format().await)
+    }
+
+    /// Refuses `what` unless all nodes have the feature. A node that has just started may not know yet that they do.
+    pub(super) async fn require(&self, feature: Feature, what: &str) -> Result<(), Fault> {
+        let _ = tokio::time::timeout(Duration::from_secs(1), self.wait_for(feature)).await;
         match self.format().await {
             0 => Err(Fault::Unavailable("this node is starting or stopping".into())),
-            known if known < format => Err(claims::needs_upgrade(what)),
-            _ => Ok(()),
+            known => feature.check(known, what),
         }
     }
 
@@ -149,10 +153,10 @@ impl Cluster {
         look.await.flatten().unwrap_or(0)
     }
 
-    /// Waits until all nodes read this format.
-    async fn reaches_format(&self, format: u32) {
+    /// Waits until all nodes have the feature.
+    async fn wait_for(&self, feature: Feature) {
         let mut revision = self.running.revision();
-        while self.format().await < format {
+        while !self.has(feature).await {
             if revision.changed().await.is_err() {
                 return std::future::pending().await;
             }
@@ -196,12 +200,12 @@ impl Cluster {
         let (cluster, outcomes) =
             (Arc::clone(self), [&inner.results.outcomes, &inner.results.traces].map(Arc::clone));
         self.need(inner, async move {
-            cluster.reaches_format(2).await;
+            cluster.wait_for(Feature::ReplicatedResults).await;
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
         let (cluster, registry) = (Arc::clone(self), Arc::clone(&inner.registry));
         self.need(inner, async move {
-            cluster.reaches_format(super::large::FORMAT).await;
+            cluster.wait_for(Feature::LargeMessages).await;
             registry.set_older_nodes(false);
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));

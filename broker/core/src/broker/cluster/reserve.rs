@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use super::calls::Reserve;
+use crate::api::Feature;
 use crate::logs::SHARDS;
 use crate::reserve::{Account, Claim, Shares};
 use crate::rpc::{Lane, Method, Peer, Responder};
@@ -35,7 +36,7 @@ async fn ask(cluster: &Cluster, peer: Peer) -> Option<(Vec<(u8, Claim)>, Option<
 }
 
 pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
-    cluster.reaches_format(2).await;
+    cluster.wait_for(Feature::SharedReserve).await;
     loop {
         let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;
         account.set_peers(

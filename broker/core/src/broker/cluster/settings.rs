@@ -5,7 +5,7 @@ mod value;
 
 use super::{Cluster, lock};
 use crate::api::bounds::Bounds;
-use crate::api::{AttentionItem, Fault, merge_patch};
+use crate::api::{AttentionItem, Fault, Feature, merge_patch};
 use crate::audit::Action;
 use crate::broker::catalogue::{Unchanged, again};
 use crate::broker::settings::layers::Layers;
@@ -95,7 +95,7 @@ pub(in crate::broker) fn parse(bytes: &[u8]) {
 
 /// Notes this node's start, and applies what any node changes.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
-    cluster.reaches_format(2).await;
+    cluster.wait_for(Feature::SharedSettings).await;
     let note_start = async {
         while cluster.change_settings(&inner, |_| Ok(())).await.is_err() {
             sleep(AGAIN).await;
@@ -110,7 +110,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     };
     let retain = async {
         // Earlier versions refuse a queue whose snapshot has the times of its messages.
-        cluster.reaches_format(3).await;
+        cluster.wait_for(Feature::Retention).await;
         inner.begin_retention();
     };
     let move_tenants = async {
@@ -232,7 +232,7 @@ impl Broker {
     /// Whether it is in a cluster whose nodes share their live changes.
     pub(crate) async fn shares_live_changes(&self) -> bool {
         match self.cluster() {
-            Some(cluster) => cluster.format().await >= 2,
+            Some(cluster) => cluster.has(Feature::SharedSettings).await,
             None => false,
         }
     }

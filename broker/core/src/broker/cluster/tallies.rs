@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use super::calls::Tally;
+use crate::api::Feature;
 use crate::broker::Inner;
 use crate::rates::{Heard, Limiter, TALLY_EVERY};
 use crate::rpc::{Lane, Method, Packet, Peer, Responder};
@@ -42,7 +43,7 @@ async fn ask(cluster: &Cluster, limiter: &Limiter, peer: Peer, mut heard: Heard)
 
 /// Keeps one call to each node that is alive under way, while there are rates.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
-    cluster.reaches_format(2).await;
+    cluster.wait_for(Feature::SharedRates).await;
     inner.settings.limiter.begin_tallies();
     let (mut heard, mut asked) = (BTreeMap::<u32, Heard>::new(), BTreeSet::new());
     let mut calls = FuturesUnordered::new();

@@ -168,7 +168,8 @@ impl Apply {
             import.report.note("the broker", "it does not listen for AMQP; start it with --amqp");
         }
         let cluster = client.cluster().await?;
-        if cluster["format"].as_u64().is_some_and(|format| format < rabbitmq::CLUSTER_FORMAT) {
+        let needed = plimsoll_broker::api::Feature::AmqpArguments.format();
+        if cluster["format"].as_u64().is_some_and(|format| format < u64::from(needed)) {
             return Err(self.wrong("upgrade all nodes of the cluster first"));
         }
         let is_cluster = !cluster["node"].is_null();

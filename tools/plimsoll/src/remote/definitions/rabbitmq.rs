@@ -12,9 +12,6 @@ use plimsoll_broker::routing::{CLUSTER_BYTES_MAX, ENTRIES_MAX, Routing};
 use serde_json::{Map, json};
 use std::collections::BTreeMap;
 
-/// The first whose nodes know all arguments of queues.
-pub(super) const CLUSTER_FORMAT: u64 = 3;
-
 /// A dry run must not promise a move that would stop half way.
 pub(super) fn check_room(
     import: &Import,

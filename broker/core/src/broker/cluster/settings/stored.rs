@@ -4,7 +4,7 @@
 //! partitions, so that the next change need not write them again. Until a move is complete, the main value hides what it has written.
 
 use super::value::Settings;
-use crate::api::Fault;
+use crate::api::{Fault, Feature};
 use crate::broker::settings::rates::{put_tenants, take_tenants};
 use plimsoll_cluster::meta::{self, Command, Meta, Role};
 use serde::{Deserialize, Serialize};
@@ -157,7 +157,7 @@ impl Stored {
     /// Writes the main value, unless another node has done so meanwhile.
     pub(super) fn put(&self) -> Command {
         let mut main = self.main.clone();
-        if self.format >= 3 {
+        if Feature::TenantPartitions.is_in(self.format) {
             main.since.get_or_insert(0);
         } else {
             main.tenants.retain(|_, to| *to != TOMBSTONE);
