@@ -7,3 +7,4 @@ const _: () = { use plimsoll_amqp::Server as _0; };
 fn _6(a0: Vec<plimsoll_amqp::Listener>, a1: &std::sync::Arc<plimsoll_broker::service::Service>) -> plimsoll_amqp::Server { <plimsoll_amqp::Server>::start(a0, a1) }
 fn _7(a0: plimsoll_amqp::Server) -> impl Future<Output = ()> + Send { <plimsoll_amqp::Server>::stop(a0) }
 fn _8(a: plimsoll_amqp::Server) -> impl Send + Sync + Unpin + std::fmt::Debug { a }
+fn _9<'s>(a0: &'s plimsoll_amqp::Server) -> impl Future<Output = ()> + Send { <plimsoll_amqp::Server>::drain(a0) }

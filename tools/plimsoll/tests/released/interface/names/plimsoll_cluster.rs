@@ -444,3 +444,5 @@ fn _618<'s>(a: &'s plimsoll_cluster::wire::Snapshot) -> (&'s plimsoll_cluster::i
 fn _619(a: plimsoll_cluster::wire::Snapshot) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
 fn _620(a: plimsoll_cluster::disk::DiskFault) -> impl From<plimsoll_cluster::wire::Unreadable> { a }
 fn _621(a: plimsoll_cluster::wire::Unreadable) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _623<'s, T: plimsoll_cluster::Machine>(a0: &'s mut T, a1: plimsoll_cluster::id::Position, a2: &bytes::Bytes) -> Result<Option<u64>, String> { T::restore_keeping(a0, a1, a2) }
+fn _624<'s, T: plimsoll_cluster::Machine>(a0: &'s T) -> bool { T::lacks_data(a0) }
