@@ -19,6 +19,7 @@ pub(crate) mod segment;
 mod spares;
 pub(crate) mod tree;
 mod twins;
+mod usage;
 mod verify;
 mod view;
 pub(crate) mod window;
@@ -38,6 +39,7 @@ pub use report::{CheckpointView, DamagedRange, KeySource, RecordsView, SegmentRe
 pub use segment::sealed_end;
 pub use segment::segment;
 pub use spares::{SpareEntry, SpareState, Standing};
+pub use usage::DiskUsage;
 pub use verify::{FileCheck, Verify, VerifyReport, verify};
 #[doc(hidden)]
 pub use view::{LogView, SeenSegment};

@@ -31,6 +31,7 @@ mod swap;
 mod tail_block;
 mod ticket;
 mod truncate;
+mod usage;
 
 pub(crate) use buffer::BufferPool;
 pub(crate) use counts::CommitCounts;

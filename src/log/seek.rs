@@ -13,6 +13,8 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     stamps: Option<Box<Stamps>>,
+    /// May be an estimate, so only [`Shared::usage`] uses it.
+    pub(super) record_bytes: Option<u64>,
     /// The end of its records was looked for.
     pub(super) is_measured: bool,
     /// It was sealed before the log was opened, and nobody has looked for unused space in it.

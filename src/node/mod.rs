@@ -12,6 +12,7 @@ mod stats;
 mod threads;
 mod timer;
 mod turn;
+mod usage;
 
 pub use board::{Attention, PressureChanges};
 pub use builder::NodeBuilder;

@@ -6,6 +6,7 @@ mod install;
 mod log_walk;
 mod source;
 mod time;
+pub(crate) mod usage;
 mod walk;
 
 pub(crate) use cut::Cut;
