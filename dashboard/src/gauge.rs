@@ -3,11 +3,15 @@
 use crate::format::{bytes, duration};
 use crate::text::line;
 use maud::{Markup, html};
-use plimsoll_broker::http::responses::{DiskResponse, MemoryResponse};
+use plimsoll_broker::http::responses::{DataResponse, DiskResponse, MemoryResponse};
+
+fn percent(part: u64, total: u64) -> String {
+    format!("{:.2}%", (100.0 * part as f64 / total.max(1) as f64).min(100.0))
+}
 
 /// Sizes are attributes of an SVG, because the content security policy forbids `style`.
 fn bar(level: &str, used: u64, total: u64, marks: &[(&str, u64)]) -> Markup {
-    let share = |of: u64| format!("{:.2}%", (100.0 * of as f64 / total.max(1) as f64).min(100.0));
+    let share = |part| percent(part, total);
     html! {
         svg.gauge width="100%" height="30" role="img" aria-label={ (share(used)) " used" } {
             rect.track y="6" width="100%" height="18" rx="3" {}
@@ -47,6 +51,30 @@ pub(crate) fn disk(disk: &DiskResponse, largest: &Markup) -> Markup {
                 @for (level, free) in lines { li class=(level) { (level) " below " (bytes(free)) } }
             }
             (largest)
+        }
+    }
+}
+
+/// What the bytes of a data directory are used for.
+pub(crate) fn usage(data: &DataResponse) -> Markup {
+    let Some(usage) = &data.usage else { return html! {} };
+    let dir = data.disks.iter().flat_map(|disk| &disk.dirs).next().map_or("", String::as_str);
+    let (parts, total) = (usage.parts(), usage.total_bytes);
+    let before = |at: usize| parts[..at].iter().map(|(_, _, size)| size).sum();
+    html! {
+        section.card.usage {
+            header { h2 { "Data directory " span.quiet { (line(dir)) } } }
+            p { strong.large { (bytes(total)) } " on disk" }
+            svg.gauge width="100%" height="30" aria-hidden="true" {
+                @for (at, (name, _, size)) in parts.into_iter().enumerate() {
+                    rect class=(name) x=(percent(before(at), total)) y="6" width=(percent(size, total)) height="18" {}
+                }
+            }
+            ul.legend {
+                @for (name, meaning, size) in parts {
+                    li class=(name) { b { (bytes(size)) " " (name) } ": " (meaning) }
+                }
+            }
         }
     }
 }

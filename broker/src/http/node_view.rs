@@ -4,6 +4,7 @@ use super::front::Front;
 use crate::broker::BrokerStats;
 use crate::service::NodeState;
 use plimsoll::Level;
+use plimsoll::inspect::DiskUsage;
 use plimsoll::pressure::{DiskReading, MemoryReading};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -42,6 +43,60 @@ pub struct DataResponse {
     pub reserve_held_bytes: u64,
     /// What it should have set aside.
     pub reserve_target_bytes: u64,
+    /// Null until the first measurement has ended, and if the directory cannot be listed.
+    pub usage: Option<UsageResponse>,
+}
+
+/// What the bytes of a data directory are used for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "DiskUsage"))]
+pub struct UsageResponse {
+    /// The sum of the six parts.
+    pub total_bytes: u64,
+    /// Records that are still needed.
+    pub live_bytes: u64,
+    /// Records that wait to be freed, such as acknowledged messages in a file that stays.
+    pub waiting_bytes: u64,
+    /// Space in the logs' files that holds no record.
+    pub unused_bytes: u64,
+    /// Empty files that are ready for use.
+    pub spares_bytes: u64,
+    /// Files that are set aside for a full disk.
+    pub reserve_bytes: u64,
+    /// Directories, the quarantine, and all other files.
+    pub other_bytes: u64,
+    /// How long ago this was measured.
+    pub age_ms: u64,
+}
+
+impl UsageResponse {
+    #[must_use]
+    pub fn new(usage: &DiskUsage, age: Duration) -> Self {
+        Self {
+            total_bytes: usage.parts().iter().map(|(_, bytes)| bytes).sum(),
+            live_bytes: usage.live,
+            waiting_bytes: usage.waiting,
+            unused_bytes: usage.unused,
+            spares_bytes: usage.spares,
+            reserve_bytes: usage.reserve,
+            other_bytes: usage.other,
+            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Each part's name, meaning and bytes.
+    #[must_use]
+    pub const fn parts(&self) -> [(&'static str, &'static str, u64); 6] {
+        [
+            ("live", "records that are still needed", self.live_bytes),
+            ("waiting", "records that wait to be freed", self.waiting_bytes),
+            ("unused", "empty space in the logs' files", self.unused_bytes),
+            ("spares", "empty files, ready for use", self.spares_bytes),
+            ("reserve", "files for a full disk", self.reserve_bytes),
+            ("other", "directories and other files", self.other_bytes),
+        ]
+    }
 }
 
 /// A device.
@@ -228,15 +283,20 @@ impl From<&MemoryReading> for MemoryResponse {
 }
 
 impl NodeResponse {
-    pub(super) fn of(front: &Front, NodeState { pressures, stats, usage }: NodeState) -> Self {
+    pub(super) async fn of(
+        front: &Front,
+        NodeState { pressures, stats, usage }: NodeState,
+    ) -> Self {
+        let measured = front.service.disk_usage().await;
         let level = pressures.iter().map(|pressure| pressure.level).fold(Level::Ok, Level::max);
-        let data = pressures.iter().zip(front.service.reserves());
-        let data = data.map(|(pressure, reserve)| DataResponse {
+        let data = pressures.iter().zip(front.service.reserves()).zip(measured);
+        let data = data.map(|((pressure, reserve), measured)| DataResponse {
             level: pressure.level.name().into(),
             disks: pressure.disks.iter().map(DiskResponse::from).collect(),
             memory: MemoryResponse::from(&pressure.memory),
             reserve_held_bytes: reserve.held,
             reserve_target_bytes: reserve.target,
+            usage: measured.map(|(usage, age)| UsageResponse::new(&usage, age)),
         });
         // Memory is one for all directories.
         let memory = pressures.first().map(|pressure| &pressure.memory);

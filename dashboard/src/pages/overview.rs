@@ -46,6 +46,9 @@ pub(super) async fn render(view: &View, health: &Health) -> Result<Page, Problem
             @for (dir, disk) in health.disks() { (gauge::disk(disk, &health.largest_in(dir))) }
             @if let Some(memory) = health.memory() { (gauge::memory(memory)) }
         }
+        div #usage data-live {
+            @for data in health.node.iter().flat_map(|node| &node.data) { (gauge::usage(data)) }
+        }
         div #totals data-live { @if let Some(node) = &health.node { (totals(node)) } }
     };
     Ok(Page::new("", content))

@@ -18,6 +18,7 @@ describe("open pages", () => {
       await broker.declare("a", payloads(2));
       await broker.declare("b", payloads(1));
       await page.locator("#welcome").waitFor({ state: "hidden" });
+      await sees(page, "#usage li.live", /[1-9].* live: /);
 
       await page.goto("/ui/queues?sort=ready");
       await page.getByRole("link", { name: "b", exact: true }).focus();

@@ -31,6 +31,7 @@ mod survey;
 mod throttles;
 mod tokens;
 mod transfer;
+mod usage;
 mod webhook;
 
 pub(crate) use crate::audit::Actor;
@@ -52,6 +53,8 @@ pub use salvage::{Salvage, SalvagedShard};
 pub use schedules::check_schedule;
 pub use stats::BrokerStats;
 pub use survey::QueueHistory;
+#[doc(hidden)]
+pub use usage::{deduct_finished, without_base};
 
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;

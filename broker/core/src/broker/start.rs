@@ -569,6 +569,7 @@ pub(super) async fn start(
         time.clone(),
     );
     let courier = cluster.clone().map(|of| of as _);
+    let meters = nodes.iter().map(|_| Default::default()).collect();
     Ok(Inner {
         extra,
         catalogue: catalogue.into(),
@@ -586,6 +587,7 @@ pub(super) async fn start(
             confirms: Histogram::for_confirms(),
             waits,
             last_survey: Default::default(),
+            meters,
         },
         bootstrap_failure: Mutex::default(),
         digests: crate::dedup::Digests::new(format.receipt_key),

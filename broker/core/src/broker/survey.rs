@@ -29,6 +29,8 @@ pub(super) struct Activity {
     pub(super) waits: Arc<Histogram>,
     /// With the time until which it is used.
     pub(super) last_survey: tokio::sync::Mutex<(Arc<[Figures]>, Duration)>,
+    /// By data directory.
+    pub(super) meters: Vec<super::usage::Meter>,
 }
 
 /// Ten minutes of a queue.

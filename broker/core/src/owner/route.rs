@@ -147,6 +147,11 @@ impl Owner {
             }
             Command::WhenDurable(_, answer) => shard.answer_when_durable(answer, Ok(())),
             Command::Survey(answer) => observer.begin_survey(shard, publishes, deliveries, answer),
+            Command::NeededBytes(answer) => {
+                // The state lacks the backlog of a queue whose logs are not open.
+                let is_known = shard.queues.values().all(|queue| queue.unreadable.is_none());
+                drop(answer.send(Ok(if is_known { shard.state.needed_bytes() } else { u64::MAX })));
+            }
             Command::One(queue, seq, deed) => {
                 dead::seek(shard, publishes, deliveries, queue, seq, deed)
             }

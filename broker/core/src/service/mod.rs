@@ -259,6 +259,14 @@ impl Service {
         self.broker.nodes().iter().map(|node| node.reserve(0)).collect()
     }
 
+    /// The last measurement of each data directory, with its age.
+    #[doc(hidden)]
+    pub async fn disk_usage(
+        &self,
+    ) -> Vec<Option<(plimsoll::inspect::DiskUsage, std::time::Duration)>> {
+        self.broker.disk_usage().await
+    }
+
     fn is_stopping(&self) -> bool {
         *self.options.stopping.borrow()
     }

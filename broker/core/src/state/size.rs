@@ -12,6 +12,8 @@ const MORE: u64 = 9;
 const DELAY: u64 = 18;
 /// A throttle's bucket, or a hold on one.
 const BUCKET: u64 = 44;
+/// About what a record adds to the bytes of its message.
+const RECORD: u64 = 64;
 /// So few entries of a queue do not matter when the reserve is low.
 const FEW: usize = 1_000;
 
@@ -70,6 +72,18 @@ impl Queue {
 }
 
 impl Shard {
+    /// About the bytes of a snapshot and of one record for each unfinished message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needed_bytes(&self) -> u64 {
+        let records = self.queues.values().map(|queue| {
+            let fresh = queue.bands.values().map(super::BandState::fresh);
+            let count = fresh.fold(queue.tracked.len() as u64, u64::saturating_add);
+            queue.bytes().saturating_add(RECORD.saturating_mul(count))
+        });
+        records.fold(self.snapshot_size().0, u64::saturating_add)
+    }
+
     /// Bytes of its smallest snapshot now, and what its backlog can add to that.
     pub(crate) fn snapshot_size(&self) -> (u64, u64) {
         let bucket = if self.history.is_merged { 0 } else { BUCKET };

@@ -29,7 +29,7 @@ pub(super) async fn metrics(call: &Call<'_>, fields: &[(&str, String)]) -> Given
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Given {
-    Ok(Answer::json(200, &NodeResponse::of(call.front, call.caller.node().await?)))
+    Ok(Answer::json(200, &NodeResponse::of(call.front, call.caller.node().await?).await))
 }
 
 pub(super) fn history(call: &Call<'_>, fields: &[(&str, String)]) -> Given {

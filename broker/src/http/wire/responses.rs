@@ -16,4 +16,6 @@ pub use super::response::{
 pub use super::survey::{FiguresResponse, QueueHistoryResponse};
 pub use super::throttle::ThrottlesResponse;
 pub use crate::http::error::ProblemBody;
-pub use crate::http::node_view::{DataResponse, DiskResponse, MemoryResponse, NodeResponse};
+pub use crate::http::node_view::{
+    DataResponse, DiskResponse, MemoryResponse, NodeResponse, UsageResponse,
+};

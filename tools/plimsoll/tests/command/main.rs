@@ -33,6 +33,7 @@ mod scripts;
 mod search;
 mod serve;
 mod settings;
+mod space;
 mod support;
 mod surroundings;
 mod tenants;

@@ -1,7 +1,7 @@
 //! The calls that nodes make for themselves, and the connections that carry the [RPC](crate::rpc).
 
 use super::legacy::{self, Versions};
-use super::{Cluster, courier, handoffs, lending, lock, reserve, tallies};
+use super::{Cluster, courier, handoffs, lending, lock, reserve, tallies, usage};
 use crate::api::QueueId;
 use crate::owner::Leased;
 use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder, methods};
@@ -29,6 +29,7 @@ methods! { NodeMethod:
     Undo = "undo", Leased => ();
     Tally = "tally", rates::Cursor => rates::Tally;
     Reserve = "reserve", () => (Vec<(u8, Claim)>, Option<Shares>);
+    NeededBytes = "needed_bytes", () => Vec<(u8, u64)>;
 }
 
 #[derive(Debug)]
@@ -68,6 +69,7 @@ impl Handler for Cluster {
             Some(NodeMethod::Undo) => Box::pin(handoffs::serve_undo(self, call, responder)),
             Some(NodeMethod::Tally) => Box::pin(tallies::serve(self, call, responder)),
             Some(NodeMethod::Reserve) => Box::pin(async move { reserve::serve(&self, responder) }),
+            Some(NodeMethod::NeededBytes) => Box::pin(usage::serve(self, responder)),
             None => match lock(&self.service).as_ref().and_then(Weak::upgrade) {
                 Some(service) => service.handle(call, responder),
                 None => Box::pin(async { responder.refuse("it serves no clients now") }),

@@ -15,6 +15,7 @@ mod settings;
 mod shards;
 mod status;
 mod tallies;
+mod usage;
 
 #[cfg(test)]
 pub(crate) use calls::NodeMethod;

@@ -46,6 +46,7 @@ impl Command {
             | Self::PeekDead(..)
             | Self::WhenDurable(..)
             | Self::Survey(_)
+            | Self::NeededBytes(_)
             | Self::Overdue(_)
             | Self::Show(..)
             | Self::Explain(..)

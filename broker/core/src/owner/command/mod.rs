@@ -75,6 +75,7 @@ pub(crate) enum Command {
     /// Answered when all that was done before is durable.
     WhenDurable(QueueId, ReplyTo<()>),
     Survey(ReplyTo<()>),
+    NeededBytes(ReplyTo<u64>),
     One(QueueId, Seq, Deed),
     TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
     /// Deliveries that another node, or an earlier leader, has not passed on.
@@ -126,7 +127,7 @@ impl Command {
             | Self::Undo(Leased { queue, .. }, _)
             | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
-            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) => None,
+            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) | Self::NeededBytes(_) => None,
             Self::Survey(_) | Self::Overdue(_) | Self::Shard(_) | Self::Backup(..) => None,
         }
     }
@@ -156,6 +157,7 @@ impl Command {
             | Self::Survey(answer) => no(answer, fault),
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
+            Self::NeededBytes(answer) => no(answer, fault),
             Self::Overdue(answer) => no(answer, fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Shard(command) => command.refuse(fault.clone()),

@@ -50,8 +50,8 @@ impl Text {
     }
 }
 
-/// All of it, with the queues whose names begin with `prefix` if one is given. A disk that hangs holds it up for half a
-/// second at most.
+/// All of it, with the queues whose names begin with `prefix` if one is given. A disk that hangs holds it up for less
+/// than a second.
 pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>) -> String {
     let mut text = Text::default();
     let version = [("version", env!("CARGO_PKG_VERSION"))];
@@ -64,6 +64,7 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
         return text.0;
     }
     storage::write(&mut text, service);
+    storage::write_usage(&mut text, broker).await;
     broker::write(&mut text, broker);
     queues::write(&mut text, broker, &surveyed, grant, prefix);
     activity::write(&mut text, broker, &surveyed);

@@ -63,6 +63,19 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     }
 }
 
+pub(super) async fn write_usage(text: &mut Text, broker: &Broker) {
+    let name = "data_dir_bytes";
+    text.family(name, "gauge", "What a data directory takes on its disk, by use.");
+    for (node, measured) in broker.nodes().iter().zip(broker.disk_usage().await) {
+        let Some((usage, _)) = measured else { continue };
+        let dir = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs).next();
+        let dir = dir.unwrap_or_default().display().to_string();
+        for (part, bytes) in usage.parts() {
+            text.sample(name, &[("dir", &dir), ("part", part)], bytes);
+        }
+    }
+}
+
 fn delays(text: &mut Text, broker: &Broker) {
     let name = "publishes_delayed_total";
     let help =

@@ -4,6 +4,7 @@
 use crate::storage::holder::Holder;
 use plimsoll::pressure::{DiskReading, DiskReason, LimitFrom, MemoryReading, MemoryReason};
 use plimsoll::{Level, Limits};
+use plimsoll_broker::http::responses::UsageResponse;
 use plimsoll_client::Client;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
@@ -17,12 +18,13 @@ type Failed = Box<dyn std::error::Error + Send + Sync>;
 /// What a broker says of one data directory.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Told {
-    teller: Teller,
+    pub(super) teller: Teller,
     /// The directory, as this command was given it.
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     disk: Disk,
     memory: Memory,
-    reserve: Option<Reserve>,
+    pub(super) reserve: Option<Reserve>,
+    pub(super) usage: Option<UsageResponse>,
 }
 
 /// Bytes that are set aside for a full disk, and that should be.
@@ -62,6 +64,7 @@ struct Data {
     /// Older brokers tell neither.
     reserve_held_bytes: Option<u64>,
     reserve_target_bytes: Option<u64>,
+    usage: Option<UsageResponse>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -130,7 +133,14 @@ fn told(node: Node, limits: Option<Limits>, holder: &Holder, dir: &Path) -> Opti
     let teller = Teller { url: holder.url.clone(), max_delay };
     let reserve = data.reserve_held_bytes.zip(data.reserve_target_bytes);
     let reserve = reserve.map(|(held, target)| Reserve { held, target });
-    Some(Told { teller, dir: dir.to_owned(), disk, memory: data.memory, reserve })
+    Some(Told {
+        teller,
+        dir: dir.to_owned(),
+        disk,
+        memory: data.memory,
+        reserve,
+        usage: data.usage,
+    })
 }
 
 /// One that is not known is of a newer broker, and worse than all.

@@ -1,6 +1,7 @@
 //! The gauges: for each device one, as a node has it, and that of memory. Where a broker runs, it says what they show.
 
 use super::broker::{self, Answers, Reserve, Teller};
+use super::usage::{Directory, measure};
 use crate::output::failure::Failure;
 use crate::storage::inspect::settle;
 use plimsoll::Limits;
@@ -27,6 +28,8 @@ pub(crate) struct Gauges {
     /// The directories, and what the brokers that hold them said last.
     dirs: Vec<PathBuf>,
     answers: Arc<Mutex<Answers>>,
+    directories: Arc<Mutex<Vec<Directory>>>,
+    limits: Limits,
     begun: Duration,
     findings: Vec<Finding>,
     watched: bool,
@@ -45,6 +48,7 @@ struct Disk {
 #[derive(Debug)]
 pub(crate) struct Look {
     pub(crate) disks: Vec<DiskReading>,
+    pub(crate) directories: Vec<Directory>,
     pub(crate) memory: MemoryReading,
     /// For each disk the broker that said it; `None` where it is this command's own look.
     pub(crate) disks_told_by: Vec<Option<Teller>>,
@@ -96,7 +100,7 @@ fn usage(device: &DeviceSpares, limits: &Limits) -> Option<Usage> {
 
 impl Gauges {
     /// The gauges for `dirs`, each with its first sample. Blocks on the disks.
-    pub(crate) fn new(dirs: &[PathBuf], limits: &Limits) -> Self {
+    pub(crate) fn new(dirs: &[PathBuf], limits: &Limits, with_usage: bool) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let report = engine::pool(&OsFileSystem, dirs, &settle);
         let disk = |device: &DeviceSpares| {
@@ -116,9 +120,23 @@ impl Gauges {
         let memory = Arc::new(MemoryMonitor::new(source, Arc::clone(&clock), limits));
         memory.sample();
         let begun = clock.elapsed();
-        let answers = Arc::new(Mutex::new(broker::ask(dirs)));
-        let (dirs, findings) = (dirs.to_vec(), report.findings);
-        Self { clock, disks, memory, dirs, answers, begun, findings, watched: false }
+        let answers = broker::ask(dirs);
+        let directories =
+            if with_usage { measure(&report, limits, &answers.told) } else { Vec::new() };
+        let (answers, directories) = (Arc::new(answers.into()), Arc::new(directories.into()));
+        let (dirs, limits, findings) = (dirs.to_vec(), limits.clone(), report.findings);
+        Self {
+            clock,
+            disks,
+            memory,
+            dirs,
+            answers,
+            directories,
+            limits,
+            begun,
+            findings,
+            watched: false,
+        }
     }
 
     /// Takes samples from now on, each device on a thread of its own: one that hangs keeps neither the others nor whoever
@@ -134,6 +152,16 @@ impl Gauges {
         let memory = Arc::clone(&self.memory);
         repeat("memory", every, move || {
             memory.sample();
+        })?;
+        let (dirs, limits) = (self.dirs.clone(), self.limits.clone());
+        let (answers, last) = (Arc::clone(&self.answers), Arc::clone(&self.directories));
+        repeat("usage", interval, move || {
+            let begun = SystemClock.elapsed();
+            let told = answers.lock().unwrap_or_else(PoisonError::into_inner).told.clone();
+            let directories = measure(&engine::pool(&OsFileSystem, &dirs, &settle), &limits, &told);
+            *last.lock().unwrap_or_else(PoisonError::into_inner) = directories;
+            // Reading a large directory must not keep its disk busy.
+            std::thread::sleep(SystemClock.elapsed().saturating_sub(begun) * 20);
         })?;
         let (dirs, last) = (self.dirs.clone(), Arc::clone(&self.answers));
         repeat("brokers", every, move || {
@@ -157,6 +185,7 @@ impl Gauges {
             reserves: self.disks.iter().map(|disk| disk.reserve(&answers)).collect(),
             silent_brokers: answers.silent.clone(),
             disks,
+            directories: self.directories.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             memory,
             rates_over: (since >= NO_RATE_BEFORE).then_some(since),
             watched: self.watched,

@@ -23,6 +23,7 @@ pub(crate) fn look(look: &Look, settings: &Settings) -> Value {
         "level": worst.name(),
         "settings": settings.name(),
         "devices": devices.collect::<Vec<Value>>(),
+        "directories": Value::from_iter(look.directories.iter().map(super::usage::Directory::json)),
         "memory": memory(&look.memory, look),
         "silent_brokers": look.silent_brokers,
         "outcome": look.outcome().name(),

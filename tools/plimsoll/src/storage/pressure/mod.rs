@@ -1,9 +1,11 @@
 //! `plimsoll pressure`: how near the devices of data directories, and the memory, are to their limits.
 
 mod broker;
+mod files;
 mod gauges;
 mod json;
 mod show;
+mod usage;
 
 use crate::output;
 use crate::output::duration;
@@ -19,11 +21,14 @@ use plimsoll::Level;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Show how near disks and memory are to their limits
+/// Show how near disks and memory are to their limits, and what takes the space
 ///
 /// From level soft on publishes are slowed. From hard on they are refused (ERR_LIMITED), and so is a log's new file that would
 /// take the device to hard. From reserve on catch-up of followers is refused too. Everything that frees space goes on at every
 /// level. Spare files that can be released count as free space. Directories on one device are shown together.
+///
+/// Each directory's bytes are split into live records, records that wait to be freed, unused space in files, spares, the
+/// reserve and the rest. --check leaves that out, because without a broker it reads a part of every file.
 ///
 /// If a broker (`plimsoll serve`) runs in a directory, the command shows the broker's own levels, lines and memory; it asks
 /// with PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. Otherwise it
@@ -69,7 +74,7 @@ impl Pressure {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         let settings = self.settings.read()?;
-        let mut gauges = Gauges::new(&once_each(&self.dirs), &settings.limits);
+        let mut gauges = Gauges::new(&once_each(&self.dirs), &settings.limits, !self.check);
         let look = gauges.look();
         if self.watch {
             // What is wrong with the command line is told before the screen is taken.

@@ -45,10 +45,12 @@ pub(crate) fn look(look: &Look, settings: &Settings) -> Vec<String> {
     out.extend(
         serious.map(|finding| styled(crate::storage::inspect::style(finding.outcome), finding)),
     );
+    // Last, so that a small terminal still shows the levels and the warnings.
+    out.extend(look.directories.iter().flat_map(super::usage::Directory::lines));
     out
 }
 
-fn row(title: &str, text: &str) -> String {
+pub(super) fn row(title: &str, text: &str) -> String {
     format!("  {title:<11} {text}")
 }
 
