@@ -242,13 +242,18 @@ impl Shared {
     /// The lock is never held over I/O or a callback, so a panic under it is a bug in pure code; going on with what it
     /// left is safe, as every commit is checked against the durable end.
     fn lock(&self) -> MutexGuard<'_, State> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.peek();
         // Any change may give the worker something to do.
         if self.is_at_rest.load(Ordering::Relaxed) {
             self.is_at_rest.store(false, Ordering::Relaxed);
             self.helper.look_after(&self.name);
         }
         state
+    }
+
+    /// The lock for a caller that changes nothing, and so lets the log rest.
+    fn peek(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets the worker pass the log over until it is used again, if time alone can bring no work. Says whether that is so.
@@ -272,7 +277,7 @@ impl Shared {
 
     /// Bytes of files that it has taken and not begun.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        let state = self.lock();
+        let state = self.peek();
         let chunks = state.chunks.iter().filter_map(|chunk| chunk.spare.as_ref());
         state.reserved.iter().chain(&state.opening).chain(chunks).map(|spare| spare.capacity).sum()
     }
@@ -414,7 +419,7 @@ impl Log {
     /// The first offset that the log holds.
     #[must_use]
     pub fn head(&self) -> Offset {
-        self.shared.lock().head()
+        self.shared.peek().head()
     }
 
     /// The offset that the next record will have if nothing fails before it.
@@ -426,13 +431,13 @@ impl Log {
     /// Below this offset all is durable and can be read.
     #[must_use]
     pub fn durable(&self) -> Offset {
-        self.shared.lock().durable
+        self.shared.peek().durable
     }
 
     /// Its sizes. The held bytes of segments that were sealed before the log was opened count as full files.
     #[must_use]
     pub fn bytes(&self) -> LogBytes {
-        let state = self.shared.lock();
+        let state = self.shared.peek();
         LogBytes {
             held: state.held(),
             on_disk: state.segments.iter().map(|segment| segment.len()).sum(),
@@ -448,7 +453,7 @@ impl Log {
     /// Its segments, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentView> {
-        let state = self.shared.lock();
+        let state = self.shared.peek();
         let view = |segment: &Arc<state::Segment>| SegmentView {
             base: segment.base,
             class: segment.class,

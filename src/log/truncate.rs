@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, Weak};
 impl Shared {
     /// Bytes of truncated files that take space all the same, as readers have them open.
     pub(crate) fn pinned_bytes(&self) -> u64 {
-        let state = self.lock();
+        let state = self.peek();
         let pinned = state.pinned.iter().filter_map(Weak::upgrade).map(|segment| segment.len());
         pinned.chain(state.retired.iter().map(|segment| segment.len())).sum()
     }

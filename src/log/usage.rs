@@ -4,21 +4,20 @@ use super::Shared;
 use super::state::Status;
 use crate::format::RECORDS_POSITION;
 use crate::segment::usage::{LogUsage, by_average, record_bytes};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 impl Shared {
     /// `None` if the log has stopped. Blocks on the disk once for each file that was sealed before the log was opened.
     pub(crate) fn usage(&self) -> Option<LogUsage> {
-        // `lock` would give a resting log back to the worker.
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.peek();
         // A damaged log knows nothing of the files behind the damage.
         if matches!(state.status, Status::Stopped(_)) {
             return None;
         }
         let mut usage = LogUsage {
             live: 0,
-            waiting: state.retired.iter().map(|file| file.capacity).sum(),
-            pinned: state.pinned.iter().filter_map(Weak::upgrade).map(|file| file.capacity).sum(),
+            waiting: state.retired.iter().map(|file| file.len()).sum(),
+            pinned: state.pinned.iter().filter_map(Weak::upgrade).map(|file| file.len()).sum(),
         };
         // Weak, so that a truncation meanwhile can reuse the files.
         let files = state.segments.iter().map(Arc::downgrade).enumerate();
@@ -29,7 +28,7 @@ impl Shared {
             let Some(file) = file.upgrade() else { continue };
             let mut bytes = file.durable().saturating_sub(RECORDS_POSITION);
             // Recovery does not read sealed files, and takes them for full.
-            if file.durable() >= file.capacity {
+            if file.durable() >= file.len() {
                 let known = file.summary().record_bytes;
                 let found = known.or_else(|| record_bytes(&*self.fs, &file.path, Some(end)));
                 file.summary().record_bytes = found;

@@ -43,7 +43,7 @@ pub fn stuck_messages(scale: Scale, count: usize) -> Result<(), String> {
         run.crash();
         run.must("POST /queue/backlog/purge", json!({}));
         for nth in 0..count {
-            run.must(&format!("POST /queue/worked-{nth}/dead/redrive"), json!({}));
+            run.must(&format!("POST /queue/worked-{nth}/redrive"), json!({ "all": true }));
             assert_eq!(run.receive(&format!("worked-{nth}"), 1)[0]["payload"], "x".repeat(PAYLOAD));
         }
     })
