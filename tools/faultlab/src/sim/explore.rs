@@ -225,6 +225,20 @@ pub fn settle(world: &mut World) {
     world.came_to_an_end();
 }
 
+/// What each power cut leaves, if there are at most so many. A count misses the sectors of a file whose shortening is lost.
+fn every_outcome(machine: &SimFileSystem, most: u64) -> Option<Vec<(Crash, SimFileSystem)>> {
+    let (mut script, mut images) = (Scripted::default(), Vec::new());
+    for _ in 0..most {
+        let fs = machine.fork();
+        fs.power_cut(&mut script);
+        images.push((Crash::Script(script.script()), fs));
+        if !script.advance() {
+            return Some(images);
+        }
+    }
+    None
+}
+
 impl Explorer {
     /// The crashes to try on a machine, each with what it left; and whether they are all that there are.
     fn crashes(
@@ -241,7 +255,8 @@ impl Explorer {
         let all_persisted = world.fs.fork();
         all_persisted.power_cut(&mut count);
         let mut images = Vec::new();
-        let all = count.outcomes <= most;
+        let every = (count.outcomes <= most).then(|| every_outcome(&world.fs, most)).flatten();
+        let all = every.is_some();
         if !all {
             kinds.push(Crash::Nothing);
             kinds.extend((0..seeds).map(|_| Crash::Seed(self.next() % 1_000_000)));
@@ -252,17 +267,7 @@ impl Explorer {
             crash.strike(&fs);
             (crash, fs)
         }));
-        if all {
-            let mut script = Scripted::default();
-            loop {
-                let fs = world.fs.fork();
-                fs.power_cut(&mut script);
-                images.push((Crash::Script(script.script()), fs));
-                if !script.advance() {
-                    break;
-                }
-            }
-        }
+        images.extend(every.into_iter().flatten());
         (images, all)
     }
 
