@@ -33,7 +33,7 @@ def mount(stack: ExitStack, kind: str, gibibytes: int) -> Path:
     disk.mkdir()
     subprocess.run([f"mkfs.{kind}", "-q", image], check=True)
     subprocess.run(["mount", "-o", "loop", image, disk], check=True)
-    stack.callback(subprocess.run, ["umount", disk], check=True)
+    stack.callback(lambda: subprocess.run(["umount", disk], check=True))
     (disk / "data").mkdir()
     return disk / "data"
 

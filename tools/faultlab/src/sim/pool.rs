@@ -249,7 +249,7 @@ pub const PLANS: &[Plan] = &[
     pool("pool_stamp_ready", a_small_spare, |world| {
         world.start();
         world.work();
-        world.open("a");
+        world.open_small("a");
         world.append("a", &[512]);
     }),
     pool("pool_stamp_moved_in_the_cache", moved_in_the_cache, |world| {
@@ -280,7 +280,7 @@ pub const PLANS: &[Plan] = &[
     pool("pool_roll_into_reused", a_small_spare, |world| {
         world.start();
         world.work();
-        world.open("a");
+        world.open_small("a");
         world.append("a", &[512; 3]);
         world.append("a", &[512]);
     }),
@@ -290,7 +290,7 @@ pub const PLANS: &[Plan] = &[
         |world| {
             world.start();
             world.work();
-            world.open("a");
+            world.open_small("a");
             // The worker moves the small one beside the segments, and it is begun from there.
             world.append("a", &[1024]);
             world.work();

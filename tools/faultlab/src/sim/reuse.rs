@@ -163,7 +163,7 @@ pub fn renames_that_were_only_in_the_cache() {
     let take = |world: &mut World| {
         world.start();
         world.work();
-        world.open("a");
+        world.open_small("a");
         world.append("a", &[512, 512]);
     };
     confirmed_over_the_cache(&a_small_spare(), take, "a");

@@ -380,10 +380,9 @@ pub const PLANS: &[Plan] = &[
     healing("heal_in_a_roll", |world| {
         world.start();
         world.open("a");
-        // The sync of the old file succeeds, that of the new one does not.
-        world.inject(Fault::nth(OpKind::Sync, 1, failed_sync(Reached::Everything)).on("a/"));
-        world.inject(Fault::nth(OpKind::Sync, 1, failed_sync(Reached::Everything)).on("spares/"));
-        world.append("a", &[1024; 5]);
+        // The new file is made, and the old one is synced. The first commit in the new one fails.
+        world.inject(Fault::nth(OpKind::Sync, 2, failed_sync(Reached::Everything)));
+        world.must_fail("a", &[1024; 5]);
         world.mend();
         world.must_append("a", &[512]);
         world.append("a", &[512]);

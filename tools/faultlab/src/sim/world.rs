@@ -251,6 +251,13 @@ impl World {
         self.open_with(log, LogOptions::default());
     }
 
+    /// Its next file is a small one, however little it holds.
+    pub fn open_small(&mut self, log: &str) {
+        let mut options = LogOptions::default();
+        options.small = true;
+        self.open_with(log, options);
+    }
+
     pub fn open_with(&mut self, log: &str, options: LogOptions) {
         if !self.up() {
             return;
