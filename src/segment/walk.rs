@@ -157,6 +157,15 @@ where
         Memory { buffer: self.buffer, ahead: self.ahead }
     }
 
+    /// Gives the buffer back, if it is large and all that is in it was walked.
+    pub fn rest(&mut self) {
+        if self.start == self.filled && self.buffer.len() > FIRST + PAGE {
+            self.buffer = Vec::new();
+            (self.start, self.filled) = (0, 0);
+            self.ahead = FIRST.min(self.read_ahead);
+        }
+    }
+
     /// Lets the walk go on to `end`, where more has become readable. Never goes back.
     pub fn extend_to(&mut self, end: u64) {
         self.end = self.end.max(end);

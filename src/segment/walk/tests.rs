@@ -148,6 +148,7 @@ fn nothing_is_read_from_the_end_on_and_a_walk_goes_on_when_there_is_more() {
                 "{len} bytes from {position} with the end at {end}"
             );
         }
+        walker.rest();
     }
     assert_eq!(found, lens());
     assert_eq!(walker.bytes_read(), whole - RECORDS_POSITION, "each byte once");

@@ -54,4 +54,4 @@ async def stuck_messages(lab: Any, _: Namespace) -> None:
     lab.lose(lab.hosts[0])
     await lab.until("the others lead", lambda view: all(shard["owner"] not in (None, 1) for shard in view["shards"]))
     for queue in queues[1::2]:
-        assert len((await lab.ask(f"GET {queue}/dead"))["messages"]) == 1, queue
+        assert len((await lab.ask(f"GET {queue}/dead"))["dead"]) == 1, queue
