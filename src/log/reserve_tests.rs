@@ -37,7 +37,8 @@ fn many_writers_who_lack_one_file_take_one() {
 fn a_short_log_takes_little_more_space_than_its_records() {
     let fs = SimFileSystem::new(1);
     fs.prepare_dir(Path::new("/data")).unwrap();
-    let node = Node::builder("/data").file_system(Arc::new(fs)).without_threads().open().unwrap();
+    let node = Node::builder("/data").clock(Arc::new(crate::clock::ManualClock::new(0)));
+    let node = node.file_system(Arc::new(fs)).without_threads().open().unwrap();
     let log = node.open_log(&LogName::new("a").unwrap(), LogOptions::default()).unwrap();
     let sizes = log.shared().sizes;
     assert_eq!(sizes.small / sizes.tiny, 32);
@@ -46,5 +47,6 @@ fn a_short_log_takes_little_more_space_than_its_records() {
         let taken: u64 = log.segments().iter().map(|file| file.capacity).sum();
         assert!(taken <= sizes.tiny + 4 * (count << 13), "{taken} bytes for {count} records");
     }
-    assert_eq!(log.segments().len(), 17);
+    // 17 tiny files hold half of what the small one does.
+    assert_eq!(log.segments().len(), 18);
 }
