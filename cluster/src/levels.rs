@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A copy at reserve is sent a snapshot if it lacks more bytes of entries than this, and any other one if it lacks so many beyond its room.
+/// A copy at reserve is sent a snapshot if it lacks more bytes of entries than this.
 const LAG_AT_RESERVE: u64 = 128 << 10;
-const LAG_BEYOND_ROOM: u64 = 8 << 20;
 
 /// The engine's [`plimsoll::Level`], as it travels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -236,10 +235,10 @@ impl Copies {
     }
 
     /// The most bytes of committed entries that a copy is sent to catch up.
-    pub(crate) fn lag_max(&self, copy: CopyId) -> u64 {
+    pub(crate) fn lag_max(&self, copy: CopyId, beyond_room: u64) -> u64 {
         match self.all.get(&copy).filter(|of| of.heard_at.is_some()).map(|of| of.label) {
             Some(label) if label.level == Level::Reserve => LAG_AT_RESERVE,
-            Some(label) => label.room.saturating_add(LAG_BEYOND_ROOM),
+            Some(label) => label.room.saturating_add(beyond_room),
             None => u64::MAX,
         }
     }

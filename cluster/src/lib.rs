@@ -4,6 +4,7 @@
 //! [`Member`] is one node's part in all of them. It does no I/O and reads no clock: its driver gives it frames, finished disk
 //! [jobs](disk::Job) and the time, and does what it asks for. [`net`] is the driver for real sockets and disks, and the lab has one for simulated ones.
 
+mod buffers;
 pub mod disk;
 mod group;
 mod health;

@@ -3,6 +3,7 @@
 //! A copy whose log has lost entries has forgotten promises. It takes no part until a leader of a later term than all of its own is
 //! heard, and then begins with an empty log. See [`Store::covers_loss`](crate::store::Store::covers_loss).
 
+use crate::buffers::Buffers;
 use crate::disk::{Job, Loss, Outcome, Unopened, Work};
 use crate::group::{self, Group, Machine, Replay};
 use crate::id::{CopyId, GroupId, LogId, Position};
@@ -36,6 +37,7 @@ pub(crate) struct Context {
     pub(crate) label: Label,
     pub(crate) seed: u64,
     pub(crate) tuning: Tuning,
+    pub(crate) buffers: Buffers,
 }
 
 /// A leader's term.
@@ -277,7 +279,7 @@ impl<M: Machine> Slot<M> {
                     replay.take(records, &mut slot.machine)?;
                 }
                 (Stage::Running(group), Outcome::Read { index, records }) => {
-                    group.fetched(index, records)?;
+                    group.fetched(index, records, context.buffers.read_ahead)?;
                 }
                 (Stage::Running(group), outcome) => group.done(outcome)?,
                 // The job is from before a failure.
@@ -330,22 +332,21 @@ impl<M: Machine> Slot<M> {
         let output = group.advance(&mut self.machine, context.label.level > Level::Ok)?;
         output.work.into_iter().for_each(|work| self.start(work, asked));
         let id = self.log.group;
-        let messages =
-            output.messages.into_iter().filter_map(|message| self.fit(message, context.now));
+        let messages = output.messages.into_iter().filter_map(|message| self.fit(message, context));
         asked.messages.extend(messages.map(|message| (id, message)));
         Ok(())
     }
 
     /// What the receiver of a message has room for.
-    fn fit(&mut self, message: Message, now: Duration) -> Option<Message> {
+    fn fit(&mut self, message: Message, context: &Context) -> Option<Message> {
         if !matches!(message.body, Body::Append { .. } | Body::Snapshot(_)) {
             return Some(message);
         }
-        if self.is_held_back(message.to, now) {
+        if self.is_held_back(message.to, context.now) {
             return None;
         }
         let Some((group, lead)) = self.leading_mut() else { return Some(message) };
-        let room = lead.copies.lag_max(message.to);
+        let room = lead.copies.lag_max(message.to, context.buffers.lag_beyond_room);
         group.fit(message, room)
     }
 

@@ -30,8 +30,6 @@ const HEARTBEAT_TICKS: usize = 2;
 const ELECTION_TICKS: usize = 10;
 /// A disk hangs if no write has ended for so many ticks.
 pub(crate) const HUNG_TICKS: u32 = 20;
-/// A leader reads on for a follower until so many bytes are not confirmed. Heartbeats may have to wait behind them.
-const READ_AHEAD: u64 = 3 << 20;
 
 /// What a group's entries add up to. All copies apply the same entries, and must come to the same state.
 pub trait Machine {
@@ -463,6 +461,7 @@ impl Group {
         &mut self,
         index: u64,
         records: Result<Vec<(u64, Record)>, DiskFault>,
+        read_ahead: u64,
     ) -> Result<(), String> {
         self.reading.remove(&index);
         if !self.is_leader() || index < self.store().first_index() {
@@ -477,7 +476,7 @@ impl Group {
             // This asks for the next read. `raft` would wait for the follower's answer, and so for its sync.
             if self.raw.raft.prs().get(id).is_some_and(|sent| {
                 (index + 1..=self.store().last_index()).contains(&sent.next_idx)
-                    && self.store().bytes_between(sent.matched, sent.next_idx - 1) < READ_AHEAD
+                    && self.store().bytes_between(sent.matched, sent.next_idx - 1) < read_ahead
             }) {
                 self.raw.raft.send_append(id);
             }

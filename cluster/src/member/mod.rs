@@ -15,6 +15,7 @@ pub(crate) use requests::Agreed;
 pub use requests::{Request, RequestError};
 pub use view::{CopyView, GroupView, NodeView, View};
 
+use crate::buffers::Buffers;
 use crate::disk::{Done, Job, Outcome, Work};
 use crate::group::Machine;
 use crate::health::Health;
@@ -167,7 +168,13 @@ impl<M: Machine> Member<M> {
             seat,
             about,
             contacts,
-            context: Context { now, label: Label::default(), seed, tuning },
+            context: Context {
+                now,
+                label: Label::default(),
+                seed,
+                tuning,
+                buffers: Buffers::default(),
+            },
             started: now,
             next_tick: now,
             ticks: 0,
@@ -269,6 +276,12 @@ impl<M: Machine> Member<M> {
         } else if let Some(slot) = self.shards.get_mut(&log) {
             slot.done(outcome, &self.context, &mut self.asked);
         }
+    }
+
+    /// Sets its sizes, before its first turn.
+    pub(crate) fn within(mut self, buffers: Buffers) -> Self {
+        (self.context.tuning, self.context.buffers) = (buffers.bound(self.context.tuning), buffers);
+        self
     }
 
     /// Whether a shard takes an entry of so many bytes. A number from 0 to 1,000 says how far a copy is between soft and hard: the

@@ -22,8 +22,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// An answer ends when it has so many bytes. Confirmations wait while one is encrypted.
 const PART: usize = 256 << 10;
-/// So many bytes are written at once, while as many more are fetched.
-const BATCH: u64 = 4 << 20;
 /// How long the other node may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Between two tries, and before the first one for a gap that the next entries may close.
@@ -266,7 +264,7 @@ async fn fetch_all(
     lacking.sort_by_key(|(name, _)| !(mirror.layout.is_small)(name));
     let mut source = Source { visit, version, lacking: lacking.into(), goal: None };
     // A full disk refuses a batch again and again.
-    let max = || if mirror.is_at(Level::Hard) { PART as u64 } else { BATCH };
+    let max = || if mirror.is_at(Level::Hard) { PART as u64 } else { mirror.buffers.fetch };
     let mut batch = Vec::new();
     let mut filled = source.fill(mirror, &mut batch, PART as u64).await;
     while !batch.is_empty() {

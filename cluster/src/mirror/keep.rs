@@ -97,6 +97,7 @@ impl Mirror {
             }
         }
         let state = &mut *self.state();
+        state.tried = applied;
         if again.values().all(|is_refused| *is_refused) {
             // One that only waits to be fetched needs no entries.
             let held = again.keys().filter_map(|name| {

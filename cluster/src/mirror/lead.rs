@@ -4,7 +4,7 @@
 //! ones of its term.
 
 use super::log::Log;
-use super::{Mirror, Replica, UNWRITTEN_MAX, lock, op};
+use super::{Mirror, Replica, lock, op};
 use crate::TICK;
 use crate::levels::Limited;
 use crate::member::{Class, Member, Refusal};
@@ -22,8 +22,8 @@ use tokio::time::{sleep, timeout};
 
 /// A batch takes no more operations when it has so many bytes.
 const BATCH: usize = 512 << 10;
-/// With so many bytes not confirmed, appends wait.
-const WINDOW: usize = 4 << 20;
+/// Publishes are admitted while the copies have room for so many bytes.
+const ROOM_MIN: usize = 1 << 20;
 /// So many entries are under way at once, unless full batches wait. What comes meanwhile shares the next one.
 const UNDER_WAY: u64 = 1;
 /// Between two tries while the group takes nothing.
@@ -57,6 +57,8 @@ pub(super) struct Staged {
     pub(super) applied_late: u64,
     /// Of all that are not applied.
     bytes: usize,
+    /// With so many of them, appends wait.
+    window: usize,
     /// Each with the number of the batch that it waits for.
     wakers: Vec<(u64, Waker)>,
     blocked: usize,
@@ -90,7 +92,9 @@ pub(super) fn deposed() -> Stopped {
 
 impl Lead {
     pub(super) fn new(mirror: &Arc<Mirror>, term: u64) -> Self {
-        let (staged, confirmed, due, ended) = Default::default();
+        let window = usize::try_from(mirror.buffers.window).unwrap_or(usize::MAX);
+        let staged = Staged { window, ..Staged::default() }.into();
+        let (confirmed, due, ended) = Default::default();
         Self(Arc::new(Term { term, mirror: Arc::downgrade(mirror), staged, confirmed, due, ended }))
     }
 
@@ -304,7 +308,7 @@ impl Lead {
         if staged.has_ended || staged.is_read_only {
             return Err(deposed().into());
         }
-        if staged.bytes < WINDOW {
+        if staged.bytes < staged.window {
             return Ok(());
         }
         staged.wakers.extend(waker.map(|waker| (0, waker.clone())));
@@ -321,7 +325,7 @@ impl Lead {
 
     pub(super) fn block_for_room(&self) {
         let mut staged = self.staged();
-        while !staged.has_ended && staged.bytes >= WINDOW {
+        while !staged.has_ended && staged.bytes >= staged.window {
             staged = self.block(staged);
         }
     }
@@ -355,7 +359,10 @@ impl Lead {
     /// Proposes the batches that are due, and asks what a publish would get. Says whether the group takes nothing for the moment.
     fn offer(&self, member: &mut Member<Replica>, mirror: &Mirror) -> bool {
         let shard = mirror.shard;
-        let unwritten = mirror.state().unwritten();
+        let (unwritten, untried) = {
+            let state = mirror.state();
+            (state.unwritten(), state.untried())
+        };
         let mut staged = self.staged();
         // The next turn of the member ends this lead.
         if member.term(shard) != Some(self.0.term) {
@@ -366,15 +373,16 @@ impl Lead {
             && (len >= BATCH || staged.proposed - staged.confirmed < UNDER_WAY)
         {
             // Publishes were admitted before they were staged.
-            is_busy = member.admit(shard, Class::Acknowledge, len).is_err();
+            is_busy = untried > mirror.buffers.untried
+                || member.admit(shard, Class::Acknowledge, len).is_err();
             let Some(batch) = staged.batches.pop_front_if(|_| !is_busy) else { break };
             staged.proposed += 1;
             let proposed = member.propose(shard, Class::Acknowledge, batch.into());
             debug_assert!(proposed.is_ok());
         }
         staged.has_full_follower = member.full_follower(shard).is_some();
-        staged.is_behind = unwritten > UNWRITTEN_MAX;
-        staged.verdict = match member.admit(shard, Class::Publish, WINDOW / 4) {
+        staged.is_behind = unwritten > mirror.buffers.unwritten;
+        staged.verdict = match member.admit(shard, Class::Publish, ROOM_MIN) {
             Err(Refusal::Limited(why)) => Verdict::Limited(why),
             _ if staged.is_behind => Verdict::Unwritten,
             Ok(Some(permille)) => Verdict::Slow(permille),

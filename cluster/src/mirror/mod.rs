@@ -23,6 +23,7 @@ pub use log::{Log, Reader};
 pub use logs::parse;
 pub use salvage::{Salvaged, SalvagedCopy, salvage};
 
+use crate::buffers::Buffers;
 use crate::group::Machine;
 use crate::id::{CopyId, Position, ShardId};
 use crate::net::{Guest, Running};
@@ -39,12 +40,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// Records are written to their logs when entries of so many bytes are applied, and not truncated again.
-const WRITE_AT: u64 = 8 << 20;
-/// At most so many truncated bytes postpone that. They stay in memory with the other records of their entries.
-const SKIPPED_MAX: u64 = 24 << 20;
-/// With so many bytes not written, a leader refuses publishes. A follower takes no entries at twice as many.
-const UNWRITTEN_MAX: u64 = 96 << 20;
+/// With so many bytes not written, a follower takes no entries. That stops acks too, so it does not follow the memory limit: a node
+/// that is short of memory says so with its level.
+const UNWRITTEN_MAX: u64 = 192 << 20;
 /// For so long a copy that could not serve is not made leader again.
 const FAILURE_KEPT: Duration = Duration::from_secs(600);
 
@@ -100,6 +98,8 @@ struct State {
     applied: u64,
     needed: u64,
     written: u64,
+    /// The same for the last round that has ended, even if it failed.
+    tried: u64,
     /// Bytes of messages that this round could not write, if there were any.
     refused: Option<u64>,
     /// The last entry with records of a log that is not small.
@@ -131,6 +131,10 @@ impl State {
 
     fn unwritten(&self) -> u64 {
         self.applied - self.written + self.refused.unwrap_or(0)
+    }
+
+    const fn untried(&self) -> u64 {
+        self.applied - self.tried
     }
 
     fn trouble(&self, now: Duration) -> Option<&String> {
@@ -168,6 +172,7 @@ struct Mirror {
     shard: ShardId,
     engine: Node,
     layout: Layout,
+    buffers: Buffers,
     /// Taken before the lock of a [`Lead`]. No disk call is made under it.
     state: Mutex<State>,
     /// Held while engine logs are changed.
@@ -219,12 +224,14 @@ impl Mirrors {
     /// A sentence: a log cannot be opened.
     pub fn open(engine: &Node, layout: Layout) -> Result<Self, String> {
         let mut locals = files::open_all(engine, layout)?;
+        let buffers = Buffers::within(engine.pressure().memory.limit);
         let mirror = |shard| {
             let locals = locals.remove(&shard).unwrap_or_default();
             Arc::new(Mirror {
                 shard,
                 engine: engine.clone(),
                 layout,
+                buffers,
                 state: State { locals, ..State::default() }.into(),
                 writing: Mutex::default(),
                 write: Notify::new(),
@@ -404,10 +411,10 @@ impl Machine for Replica {
         let mut is_large = false;
         let appends = |name: &str| is_large |= !(mirror.layout.is_small)(name);
         let frees = logs.apply(at.index, data.clone(), appends)?;
-        let skipped = logs.skipped.min(SKIPPED_MAX);
+        let skipped = logs.skipped.min(mirror.buffers.skipped);
         state.last_large = if is_large { at.index } else { state.last_large };
         state.applied += data.len() as u64;
-        if state.applied - state.written >= WRITE_AT + skipped {
+        if state.applied - state.written >= mirror.buffers.write_at + skipped {
             mirror.write.notify_one();
         } else if frees {
             mirror.free.notify_one();
@@ -482,7 +489,9 @@ impl Machine for Replica {
     }
 
     fn is_full(&self) -> bool {
-        self.current().is_some_and(|(_, state)| state.unwritten() > 2 * UNWRITTEN_MAX)
+        self.current().is_some_and(|(mirror, state)| {
+            state.untried() / 2 > mirror.buffers.untried || state.unwritten() > UNWRITTEN_MAX
+        })
     }
 
     fn is_unfit(&self) -> bool {

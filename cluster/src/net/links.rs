@@ -3,6 +3,7 @@
 use super::dial::{Dialer, PATIENCE};
 use super::greeting::{Greeter, NotJoined, Wanted};
 use super::{receive, send};
+use crate::buffers::Buffers;
 use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
 use std::collections::{BTreeMap, VecDeque};
@@ -42,8 +43,35 @@ pub type Guest = server::TlsStream<TcpStream>;
 
 type Guests = mpsc::Sender<(Purpose, Guest)>;
 
-/// A share of the bytes that may wait for a connection, or for the member: as many as the largest frame has.
+/// The bytes that may wait for a connection, or for the member.
+#[derive(Clone, Debug)]
+struct Room {
+    free: Arc<Semaphore>,
+    /// No frame takes more, so each one fits.
+    share_max: u32,
+}
+
+/// A frame's share of a [`Room`].
 type Held = OwnedSemaphorePermit;
+
+impl Room {
+    fn new(buffers: &Buffers) -> Self {
+        let free = Semaphore::new(usize::try_from(buffers.link).unwrap_or(FRAME_MAX)).into();
+        Self { free, share_max: u32::try_from(buffers.frame).unwrap_or(u32::MAX) }
+    }
+
+    fn try_take(&self, len: u32) -> Option<Held> {
+        self.free.clone().try_acquire_many_owned(len.min(self.share_max)).ok()
+    }
+
+    async fn take(&self, len: u32) -> io::Result<Held> {
+        self.free
+            .clone()
+            .acquire_many_owned(len.min(self.share_max))
+            .await
+            .map_err(io::Error::other)
+    }
+}
 
 /// A frame that has come.
 #[derive(Debug)]
@@ -65,13 +93,14 @@ pub(super) fn failure(all: &Failures, address: &str, wanted: Option<Wanted>) -> 
 #[derive(Debug)]
 struct Link {
     frames: mpsc::UnboundedSender<(Vec<u8>, Held)>,
-    room: Arc<Semaphore>,
+    room: Room,
 }
 
 /// All connections of a node. They end when it is dropped.
 #[derive(Debug)]
 pub(super) struct Links {
     dialer: Dialer,
+    buffers: Buffers,
     /// By address, whom it is for, and whether it is for snapshots.
     links: BTreeMap<(String, Wanted, bool), Link>,
     tasks: JoinSet<()>,
@@ -82,12 +111,13 @@ impl Links {
     pub(super) fn new(
         dialer: Dialer,
         listener: TcpListener,
+        buffers: Buffers,
     ) -> (Self, mpsc::UnboundedReceiver<Arrived>, mpsc::Receiver<(Purpose, Guest)>) {
         let ((inbox, arrived), mut tasks) = (mpsc::unbounded_channel(), JoinSet::new());
         let (to, guests) = mpsc::channel(64);
-        tasks.spawn(listen(listener, dialer.clone(), inbox, to));
+        tasks.spawn(listen(listener, dialer.clone(), inbox, Room::new(&buffers), to));
         let (links, failures) = Default::default();
-        (Self { dialer, links, tasks, failures }, arrived, guests)
+        (Self { dialer, buffers, links, tasks, failures }, arrived, guests)
     }
 
     /// Never waits. A frame is dropped if too much waits already: Raft sends again what is needed.
@@ -113,11 +143,12 @@ impl Links {
                 waiting,
                 failures,
             ));
-            self.links.insert(key.clone(), Link { frames, room: Semaphore::new(FRAME_MAX).into() });
+            self.links.insert(key.clone(), Link { frames, room: Room::new(&self.buffers) });
         }
         if let Some(link) = self.links.get(&key)
             && let Ok(len) = u32::try_from(64 + parts.iter().map(Part::size).sum::<usize>())
-            && let Ok(held) = link.room.clone().try_acquire_many_owned(len)
+            && len as usize <= FRAME_MAX
+            && let Some(held) = link.room.try_take(len)
         {
             let _ = link.frames.send((frame.encode(), held));
         }
@@ -232,10 +263,11 @@ async fn listen(
     listener: TcpListener,
     Dialer { secret, greeter, .. }: Dialer,
     inbox: mpsc::UnboundedSender<Arrived>,
+    room: Room,
     guests: Guests,
 ) {
     let (mut strangers, mut members) = (JoinSet::new(), JoinSet::new());
-    let (mut oldest, room) = (VecDeque::<AbortHandle>::new(), Arc::new(Semaphore::new(FRAME_MAX)));
+    let mut oldest = VecDeque::<AbortHandle>::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
@@ -284,7 +316,7 @@ async fn read(
     mut stream: server::TlsStream<TcpStream>,
     greeter: Arc<Greeter>,
     inbox: mpsc::UnboundedSender<Arrived>,
-    room: Arc<Semaphore>,
+    room: Room,
     guests: Guests,
 ) -> io::Result<()> {
     stream.get_ref().0.set_nodelay(true)?;
@@ -314,7 +346,7 @@ async fn read(
         let mut bytes = vec![0; len as usize];
         timeout(IDLE, stream.read_exact(&mut bytes)).await??;
         // Only now, so that a sender that is cut off in the middle of a snapshot holds up no other.
-        let held = room.clone().acquire_many_owned(len).await.map_err(io::Error::other)?;
+        let held = room.take(len).await?;
         let frame = Frame::decode(&bytes).map_err(|why| invalid(why.0))?;
         if admitted.as_ref().is_some_and(|from| !greeter.hears(from, Instant::now())) {
             return Ok(());

@@ -13,6 +13,7 @@ pub use links::{Guest, Purpose, Visit};
 pub use parts::{receive, send};
 pub use secret::{CALLS, Secret};
 
+use crate::buffers::Buffers;
 use crate::disk::{Disk, DiskFault};
 use crate::group::Machine;
 use crate::id::{CopyId, Key, NodeId, Position, ShardId};
@@ -158,7 +159,8 @@ impl<M: Machine + Send + 'static> Running<M> {
         let runs = seat::begin_run(&engine).await?;
         let greeter = Greeter::new(options.about.address.clone(), identity.seat, runs);
         let dialer = Dialer::new(&options, greeter.clone());
-        let (mut links, mut arrived, guests) = Links::new(dialer.clone(), listener);
+        let buffers = Buffers::within(engine.pressure().memory.limit);
+        let (mut links, mut arrived, guests) = Links::new(dialer.clone(), listener, buffers);
         let Identity { key, seat } =
             seat::take(identity, &engine, &options, (&dialer, &mut links), &mut arrived).await?;
         let seat = seat.ok_or_else(|| StartError::Unanswered(String::new()))?;
@@ -171,7 +173,7 @@ impl<M: Machine + Send + 'static> Running<M> {
         let start =
             Start { key, seat, about, contacts, logs, seed: u64::from_le_bytes(random()?), tuning };
         let (member, (told, revision)) =
-            (Member::new(start, SystemClock.elapsed(), make), watch::channel(0));
+            (Member::new(start, SystemClock.elapsed(), make).within(buffers), watch::channel(0));
         let failures = links.failures.clone();
         let driver = Driver::new(member, engine.clone(), links, told);
         let (calls, called) = mpsc::channel(1_024);
