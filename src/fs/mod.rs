@@ -17,7 +17,8 @@ mod resolved;
 pub mod sim;
 
 pub use crate::error::is_no_space;
-pub use os::{OsFileSystem, allocator_bytes};
+pub(crate) use os::trim_allocator;
+pub use os::{OsFileSystem, allocator_bytes, fit_allocator};
 pub(crate) use pins::{is_pin, widen};
 pub use probe::reserves;
 pub(crate) use resolved::Resolved;

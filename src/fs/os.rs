@@ -13,7 +13,8 @@ mod names;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
 
-pub use allocator::allocator_bytes;
+pub(crate) use allocator::trim_allocator;
+pub use allocator::{allocator_bytes, fit_allocator};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use linux as backend;

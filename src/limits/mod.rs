@@ -181,7 +181,7 @@ pub struct MemoryLimits {
 impl Default for MemoryLimits {
     fn default() -> Self {
         let [soft, hard, clear] = [80, 90, 5].map(Fraction::percent);
-        Self { limit: None, soft, hard, clear, hold: Duration::from_secs(10) }
+        Self { limit: None, soft, hard, clear, hold: Duration::from_secs(5) }
     }
 }
 

@@ -179,14 +179,19 @@ impl NodeBuilder {
             let disk = watch.watch(&dir.path, main_file).disk("look at", &dir.path)?;
             disk.monitor.add_dir(&dir.path);
         }
+        // A cache must not be what keeps the level of memory up.
+        let cache_max = match watch.pressure().memory.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit / 32).unwrap_or(usize::MAX),
+        };
         let inner = Arc::new(Inner {
             dirs,
             files: Arc::new(Files::new(Arc::clone(&fs), options.open_files)),
             pool,
-            buffers: Arc::new(BufferPool::new(options.buffers_kept)),
+            buffers: Arc::new(BufferPool::new(options.buffers_kept.min(cache_max))),
             indexes: Arc::new(Indexes::new(INDEXES)),
             counts: Arc::default(),
-            recent: Arc::new(RecentBudget::new(options.recent_max)),
+            recent: Arc::new(RecentBudget::new(options.recent_max.min(cache_max))),
             hub: Arc::new(Hub::new(Timer::new(Arc::clone(&clock), threads))),
             watch,
             slots: Mutex::default(),

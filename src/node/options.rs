@@ -24,14 +24,15 @@ pub struct NodeOptions {
     pub open_files: usize,
     /// A log without an append for this long gets a durable checkpoint; 10 s by default.
     pub idle_checkpoint: Duration,
-    /// Bytes of staging buffers kept for the next append; 32 MiB by default.
+    /// Bytes of staging buffers kept for the next append; 32 MiB by default, and at most a 32nd of the memory limit.
     pub buffers_kept: usize,
     /// Commit past the page cache (`O_DIRECT`) where the file system can, as it is by default: a commit is one system call
     /// then. Elsewhere commits go through the page cache, whatever this says; [`NodeStats::commits`] tells which.
     ///
     /// [`NodeStats::commits`]: crate::NodeStats::commits
     pub direct_writes: bool,
-    /// Bytes of the newest records of logs that are being read, kept in memory for readers that keep up; 32 MiB by default.
+    /// Bytes of the newest records of logs that are being read, kept in memory for readers that keep up; 32 MiB by default,
+    /// and at most a 32nd of the memory limit.
     /// At most 4 MiB of one log; with 0 all is read from files.
     pub recent_max: usize,
     /// Let a commit wait a little, 2 ms at most, for writers that the one before released, where they usually come back sooner

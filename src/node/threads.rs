@@ -98,7 +98,15 @@ impl Threads {
         threads.spawn(inner, "plimsoll-pool".to_owned(), body)?;
         let this = Arc::clone(inner);
         let body = move || {
+            let mut trim_at = Duration::ZERO;
             while !this.hub.is_closing() {
+                let (memory, now) = (this.watch.pressure().memory, this.clock.elapsed());
+                if memory.used > memory.soft / 2 && now >= trim_at {
+                    crate::fs::trim_allocator();
+                    // A large heap takes long, and other threads wait for it.
+                    trim_at =
+                        now + (20 * this.clock.elapsed().saturating_sub(now)).min(3 * SAMPLE_EVERY);
+                }
                 this.watch.sample_memory(this.buffers.bytes());
                 this.hub.wait_to_close(SAMPLE_EVERY);
             }

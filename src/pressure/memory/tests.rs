@@ -406,7 +406,7 @@ impl Bench {
 }
 
 #[test]
-fn a_level_of_memory_begins_at_once_and_ends_after_ten_seconds() {
+fn a_level_of_memory_begins_at_once_and_ends_after_five_seconds() {
     let bench = bench();
     assert_eq!(bench.gauge().level, Level::Soft, "nothing is known yet");
     assert_eq!(bench.reason(), MemoryReason::NoSample);
@@ -414,7 +414,7 @@ fn a_level_of_memory_begins_at_once_and_ends_after_ten_seconds() {
     assert_eq!(bench.sample(Some(850)), Level::Soft);
     assert_eq!(bench.gauge().permille, 500);
     assert_eq!(bench.sample(Some(900)), Level::Hard);
-    for _ in 0..10 {
+    for _ in 0..5 {
         assert_eq!(bench.sample(Some(300)), Level::Hard);
     }
     assert_eq!(bench.sample(Some(300)), Level::Ok);

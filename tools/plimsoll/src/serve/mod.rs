@@ -307,6 +307,9 @@ async fn start(
     };
     match started {
         Ok(broker) => {
+            if let Some(node) = broker.nodes().first() {
+                plimsoll::fs::fit_allocator(node.pressure().memory.limit);
+            }
             if let Some(token) = secrets.admin_token() {
                 broker.set_admin_token(token);
             }
