@@ -7,6 +7,7 @@ use crate::exception::{
     RESOURCE_ERROR, UNEXPECTED_FRAME,
 };
 use crate::link::{Link, PATIENCE, WAITING_MAX};
+use crate::output::Output;
 use crate::queues::Queues;
 use crate::server::stopped;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
@@ -16,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_MAX;
 use plimsoll_broker_core::service::{BudgetPart, Counted, Error, ErrorKind, Hold, Purpose, Upload};
+use plimsoll_broker_core::share::{Taken, Use};
 use plimsoll_broker_core::tls::Certificate;
 use std::collections::BTreeMap;
 use std::io;
@@ -43,6 +45,11 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const COMMAND_SIZE: usize = 256;
 /// The most bytes of messages that have begun on the channels and are not complete, beside large bodies.
 const INCOMPLETE_MAX: usize = 8 << 20;
+/// A smaller body counts as a part of its connection.
+const SMALL_BODY: usize = 8 << 10;
+/// About the memory of an idle channel, and how many a connection may always have.
+const CHANNEL: u64 = 6 << 10;
+const CHANNELS_MIN: usize = 4;
 /// Reading also stops while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 8 << 20;
 
@@ -71,12 +78,25 @@ pub(crate) struct Input {
 impl Input {
     /// The buffer follows the traffic, so an idle connection has a small one.
     pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
+        let (mut size, mut read) = ((2 * self.last_read).clamp(512, 64 << 10), None);
         if self.bytes.is_empty() {
-            self.bytes = BytesMut::new();
+            if size > SMALL_BODY {
+                self.bytes = BytesMut::with_capacity(size);
+                read = from.read_buf(&mut self.bytes).now_or_never();
+            }
+            // The client may have sent its last message for hours.
+            if read.is_none() {
+                (self.bytes, size) = (BytesMut::new(), size.min(SMALL_BODY));
+            }
         }
-        self.bytes.reserve((2 * self.last_read).clamp(512, 64 << 10));
-        self.last_read =
-            from.read_buf(&mut self.bytes).await.inspect_err(|_| self.has_failed = true)?;
+        let read = match read {
+            Some(read) => read,
+            None => {
+                self.bytes.reserve(size);
+                from.read_buf(&mut self.bytes).await
+            }
+        };
+        self.last_read = read.inspect_err(|_| self.has_failed = true)?;
         if self.last_read == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }
 }
@@ -135,6 +155,8 @@ struct Connection {
     channels: Channels,
     tasks: JoinSet<()>,
     incomplete: usize,
+    /// The memory for the first of the incomplete messages. The others cannot wait, because the first may be what they would wait for.
+    arriving: Option<Taken>,
     /// The large bodies that are arriving, by channel.
     uploads: BTreeMap<u16, Upload>,
     /// A whole publish is read, and has not reached its channel.
@@ -175,11 +197,12 @@ pub(crate) async fn serve(
         number: queues.logins.fetch_add(1, Relaxed),
         since_ms: queues.service.wall_ms(),
         channels: Default::default(),
+        output: Output::new(queues.service.memory_account()),
         queues,
         caller,
         client: accepted.client,
         terms,
-        output: Default::default(),
+
         is_reserved: accepted.is_reserved,
         owned: Default::default(),
         failed: Default::default(),
@@ -198,6 +221,7 @@ pub(crate) async fn serve(
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),
         incomplete: 0,
+        arriving: None,
         uploads: BTreeMap::new(),
         holds_publish: false,
         resumed: None,
@@ -426,6 +450,7 @@ impl Connection {
                 let len = size.all + upload.as_ref().map_or(0, |_| size.body);
                 self.holds_publish = true;
                 let mut held = self.hold(len, upload.is_none()).await;
+                self.arriving.take_if(|_| self.incomplete == 0);
                 if let Some(upload) = upload {
                     held._hold = upload.memory.into();
                 }
@@ -470,6 +495,11 @@ impl Connection {
         } else {
             body + len
         };
+        if all > SMALL_BODY && self.incomplete == 0 && !self.link.is_worker() {
+            self.holds_publish = true;
+            self.arriving = Box::pin(self.link.admit_body(all as u64)).await;
+            self.holds_publish = false;
+        }
         self.incomplete += all;
         if self.incomplete > INCOMPLETE_MAX {
             return Err(RESOURCE_ERROR
@@ -510,12 +540,20 @@ impl Connection {
                 );
             }
             Method::OpenChannel => {
+                let account = self.link.queues.service.memory_account();
+                if self.channels.len() >= CHANNELS_MIN && !account.admits_connection(false) {
+                    return fail(
+                        RESOURCE_ERROR.because("the broker has no memory for another channel"),
+                    );
+                }
+                let memory = account.charge(Use::Connections, CHANNEL);
                 while self.tasks.try_join_next().is_some() {}
                 let (commands, inbox) = mpsc::channel(256);
                 self.link
                     .output
                     .send(|out| drop(wire::method(out, channel, wire::reply_to(id)).long(b"")));
-                self.tasks.spawn(channel::run(Arc::clone(&self.link), channel, inbox));
+                let work = channel::run(Arc::clone(&self.link), channel, inbox);
+                self.tasks.spawn(work.map(move |()| drop(memory)));
                 self.channels.insert(channel, (commands, Expected::Method));
             }
             // Also after both sides have closed it at once.
@@ -552,24 +590,23 @@ impl Connection {
         let bytes = len.next_multiple_of(1_024) as u64;
         let usual = async {
             let body = link.take(&link.queues.bodies, bytes).await;
-            let share = match link.tenant {
-                Some(_) => Some(link.take(&link.queues.publishes, bytes).await),
-                None => None,
-            };
+
             let (budget, mut hold, mut blocked) =
                 (link.queues.service.budget(), Hold::default(), None);
-            while let Err(error) = budget.cover(BudgetPart::Publish, &mut hold, len as u64).await {
+            while let Err(error) =
+                budget.cover_for(&link.tenant, BudgetPart::Publish, &mut hold, len as u64).await
+            {
                 blocked.get_or_insert_with(|| link.block(&link.caller.conceal(error).message));
                 sleep(Duration::from_millis(100)).await;
             }
-            (hold, [Some(body), share])
+            (hold, body)
         };
-        let (hold, shares) = tokio::select! {
+        let (hold, share) = tokio::select! {
             biased;
             memory = usual => memory,
-            memory = link.take_as_worker(bytes) => (Hold::default(), [Some(memory), None]),
+            memory = link.take_as_worker(bytes) => (Hold::default(), memory),
         };
-        Held { _permit: permit, _hold: hold, _shares: shares }
+        Held { _permit: permit, _hold: hold, _share: Some(share) }
     }
 
     async fn pass(&mut self, channel: u16, command: Command) {

@@ -200,6 +200,15 @@ impl Link {
         pool.take(&self.tenant, bytes).await
     }
 
+    /// Waits until a body may be read. A worker needs no memory for that, because its acks may come behind the body.
+    pub(crate) async fn admit_body(self: &Arc<Self>, bytes: u64) -> Option<Taken> {
+        tokio::select! {
+            biased;
+            memory = self.take(&self.queues.arriving, bytes) => Some(memory),
+            _ = self.take_as_worker(0) => None,
+        }
+    }
+
     /// Memory for a worker's publish, because publishers that wait for the worker may hold all other. Never ends for those.
     pub(crate) async fn take_as_worker(&self, bytes: u64) -> Taken {
         while !self.is_worker() {

@@ -3,12 +3,14 @@
 use crate::lock;
 use crate::wire::{self, Kind};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_CEILING;
 use plimsoll_broker_core::service::{Reservation, Upload};
+use plimsoll_broker_core::share::{Charge, MemoryAccount, Use};
 use std::io;
 use std::mem::take;
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
@@ -34,8 +36,10 @@ enum Chunk {
     Body(Framing, Bytes),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Buffer {
+    /// For the frames that are not written yet.
+    memory: Charge,
     /// Chunks that come before `bytes`.
     full: Vec<Chunk>,
     bytes: Vec<u8>,
@@ -44,7 +48,7 @@ struct Buffer {
     is_closed: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Output {
     buffer: Mutex<Buffer>,
     filled: Notify,
@@ -53,6 +57,17 @@ pub(crate) struct Output {
 }
 
 impl Output {
+    pub(crate) fn new(account: &Arc<MemoryAccount>) -> Self {
+        let buffer = Buffer {
+            memory: account.charge(Use::Deliveries, 0),
+            full: Vec::new(),
+            bytes: Vec::new(),
+            total: 0,
+            is_closed: false,
+        };
+        Self { buffer: buffer.into(), filled: Notify::new(), written: watch::Sender::default() }
+    }
+
     /// Appends frames, unless the connection is closed. Returns where they end.
     pub(crate) fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
         self.append(write, None, false)
@@ -96,7 +111,9 @@ impl Output {
         }
         let before = buffer.bytes.len();
         write(&mut buffer.bytes);
-        buffer.total += (buffer.bytes.len() - before) as u64;
+        let (added, unwritten) = ((buffer.bytes.len() - before) as u64, buffer.memory.bytes());
+        buffer.total += added;
+        buffer.memory.set(unwritten + added);
         if let Some(body) = body {
             let frames = Chunk::Frames(take(&mut buffer.bytes));
             buffer.full.extend([frames, body]);
@@ -138,6 +155,22 @@ impl Output {
         let _ = self.written.subscribe().wait_for(|written| *written >= end).await;
     }
 
+    async fn write(&self, to: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> io::Result<()> {
+        let mut written = pin!(to.write_all(frames));
+        let mut result = written.as_mut().now_or_never();
+        while result.is_none() {
+            result = Box::pin(timeout(TICKS_MAX * Upload::TICK, &mut written)).await.ok();
+            if result.is_none() && lock(&self.buffer).memory.account().has_too_many_unread() {
+                let why =
+                    "the client has not read its messages for 30 s, and others need their memory";
+                return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
+            }
+        }
+        let memory = &mut lock(&self.buffer).memory;
+        memory.set(memory.bytes() - frames.len() as u64);
+        result.unwrap_or(Ok(()))
+    }
+
     /// Writes until it is closed. Sends a heartbeat after so long without a frame.
     pub(crate) async fn run(
         &self,
@@ -155,7 +188,7 @@ impl Output {
             };
             for chunk in full.into_iter().chain([Chunk::Frames(bytes)]) {
                 match chunk {
-                    Chunk::Frames(frames) => to.write_all(&frames).await?,
+                    Chunk::Frames(frames) => self.write(&mut to, &frames).await?,
                     Chunk::Body(framing, body) => {
                         Box::pin(write_large(&mut to, framing, body, reserve)).await?
                     }

@@ -20,6 +20,7 @@ use plimsoll_broker_core::api::{Band, Fault, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
 use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
+use plimsoll_broker_core::share::{Oversize, Use};
 use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -119,9 +120,9 @@ pub(crate) struct Queues {
     pub(crate) elections: Elections,
     pub(crate) marks: Marks,
     pub(crate) refusals: Refusals,
-    /// The bytes of tenants' publishes that are not stored yet.
-    pub(crate) publishes: Arc<Pool>,
-    /// The same of all clients. They may wait for hours, so they leave a part of the budget to jobs that publish over HTTP or another node.
+    /// The bodies that are being read, or wait for the next pool.
+    pub(crate) arriving: Arc<Pool>,
+    /// The bytes of publishes that are not stored yet. They may wait for hours, so they leave a part of the budget to jobs that publish over HTTP or another node.
     pub(crate) bodies: Arc<Pool>,
     /// The bytes of copies, for publishes that go to several queues.
     pub(crate) copies: Arc<Pool>,
@@ -170,6 +171,8 @@ impl Amqp for Queues {
 impl Queues {
     pub(crate) fn start(service: &Arc<Service>, listens: bool) -> Arc<Self> {
         let bytes = service.budget().max();
+        let account = service.memory_account();
+        let pool = |bytes, oversize| account.pool(Use::Publishes, bytes, oversize);
         let queues = Arc::new(Self {
             service: Arc::clone(service),
             node: service.node_number(),
@@ -181,16 +184,19 @@ impl Queues {
             stopping: Default::default(),
             is_draining: Default::default(),
             // A tenant's share holds the largest message.
-            transactions: Pool::exact((bytes / 2).max(48 << 20)),
+            transactions: pool((bytes / 2).max(48 << 20), Oversize::Admitted),
             dead_letters: Default::default(),
             links: Default::default(),
             logins: Default::default(),
             entries: Default::default(),
-            memory_bytes: [bytes / 2, bytes / 32].map(Pool::new),
-            publishes: service.budget().publishers(),
-            bodies: Pool::exact((bytes / 4 * 3).max(4 << 20)),
-            copies: Pool::new(bytes / 2),
-            follow_ups: Pool::new(bytes / 8),
+            memory_bytes: [
+                pool(bytes / 2, Oversize::Capped),
+                account.pool(Use::Workers, bytes / 32, Oversize::Capped),
+            ],
+            arriving: pool(2 * bytes, Oversize::Admitted),
+            bodies: Pool::new((bytes / 4 * 3).max(4 << 20)),
+            copies: pool(bytes / 2, Oversize::Capped),
+            follow_ups: account.pool(Use::Workers, bytes / 8, Oversize::Capped),
             workers: Default::default(),
             elections: Default::default(),
             is_upgraded: service.node_number().is_none().into(),

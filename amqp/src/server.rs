@@ -113,6 +113,13 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
             sleep(Duration::from_millis(20)).await;
             continue;
         };
+        // Further clients wait in the port's backlog meanwhile.
+        while !queues.service.memory_account().admits_connection(false)
+            && !*queues.stopping.borrow()
+        {
+            queues.refusals.log(client, "it waits until there is memory for another connection");
+            sleep(Duration::from_secs(1)).await;
+        }
         let (counted, count) = connections.count();
         let made_room = connections.are_many() && connections.make_room();
         if made_room {

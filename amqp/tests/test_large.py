@@ -155,7 +155,7 @@ class Redrive(Large):
 
 
 class Room(Large):
-    """Half a pool has 16 MiB."""
+    """A pool has 32 MiB. Beside a body of 16 MiB, its queue's share has no room for one of 9 MiB."""
 
     def flags(self):
         return [*super().flags(), "--set=limits.memory.limit=128MiB", "--set=http.body_idle_timeout=1m"]
@@ -204,7 +204,7 @@ class Room(Large):
         channel.basic_publish("", "other", self.body)
         channel.basic_publish("", "q", bytes(100_000))
         tag = take(channel, "q")[0].delivery_tag
-        channel.basic_publish("", "q", self.body)
+        channel.basic_publish("", "q", bytes(9 * MIB))
         channel.basic_ack(tag)
         until(lambda: self.queue("q")["totals"]["acked"] == 1)
         # It has not had to yield for any of them.
@@ -217,7 +217,7 @@ class Room(Large):
         stalled.setblocking(False)
 
         def has_yielded():
-            channel.basic_publish("", "q", self.body)
+            channel.basic_publish("", "q", bytes(9 * MIB))
             with suppress(BlockingIOError):
                 got.extend(stalled.recv(4_096))
             return b"too slowly" in got
@@ -226,8 +226,8 @@ class Room(Large):
 
     def test_interleaved_messages_do_not_wait_for_each_other(self):
         self.channel("q")
-        heads = method(2, pika.spec.Channel.Open()) + publish_head(1, "q", 16 * MIB) + publish_head(2, "q", 400_000)
-        self.enterContext(self.raw(OPEN + heads + frame(3, 2, bytes(4_000)) * 100))
+        heads = method(2, pika.spec.Channel.Open()) + publish_head(1, "q", 16 * MIB) + publish_head(2, "q", 9_600_000)
+        self.enterContext(self.raw(OPEN + heads + frame(3, 2, bytes(4_000)) * 2_400))
         until(lambda: self.queue("q")["depth"] == 1)
 
     def test_acks_are_read_while_a_large_delivery_is_not(self):

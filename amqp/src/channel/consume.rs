@@ -7,7 +7,7 @@ use crate::celery;
 use crate::election::Candidate;
 use crate::envelope::Envelope;
 use crate::exception::{
-    ACCESS_REFUSED, Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing,
+    ACCESS_REFUSED, Exception, NOT_ALLOWED, PRECONDITION, RESOURCE_ERROR, is_no_queue, is_passing,
 };
 use crate::link::Link;
 use crate::memory::{LEASE, Lent, Turn};
@@ -19,6 +19,7 @@ use plimsoll_broker_core::broker::Received;
 use plimsoll_broker_core::name::{ConsumerName, QueueName};
 use plimsoll_broker_core::routing::{Host, QueueFlags};
 use plimsoll_broker_core::service::{Caller, Error, Operation};
+use plimsoll_broker_core::share::{Charge, Use};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ const UNREAD_MAX: u64 = 64 << 10;
 /// Those that were asked for before go back only beyond this, because that costs as much as a delivery.
 const UNREAD_CEILING: u64 = 1 << 20;
 const CONSUMERS_MAX: usize = 1_000;
+/// About the memory of a consumer that waits.
+const CONSUMER: u64 = 10 << 10;
 /// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
 const WAIT: Duration = Duration::from_secs(10);
 
@@ -57,6 +60,7 @@ struct Source {
 }
 
 struct Consumer {
+    _memory: Charge,
     tag: String,
     source: Source,
     place: Place,
@@ -278,6 +282,10 @@ impl Channel {
         } else if self.consumers.all.len() >= CONSUMERS_MAX {
             return Err(NOT_ALLOWED
                 .because(format_args!("a channel has at most {CONSUMERS_MAX} consumers")));
+        } else if !self.consumers.all.is_empty()
+            && !self.link.queues.service.memory_account().admits_connection(false)
+        {
+            return Err(RESOURCE_ERROR.because("the broker has no memory for another consumer"));
         }
         self.consumers.count += 1;
         let id = self.consumers.count;
@@ -311,6 +319,12 @@ impl Channel {
         self.consumers.all.insert(
             id,
             Consumer {
+                _memory: self
+                    .link
+                    .queues
+                    .service
+                    .memory_account()
+                    .charge(Use::Connections, CONSUMER),
                 tag: tag.clone(),
                 source,
                 place,

@@ -33,7 +33,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub(crate) struct Held {
     pub(crate) _permit: Option<OwnedSemaphorePermit>,
     pub(crate) _hold: Hold,
-    pub(crate) _shares: [Option<Taken>; 2],
+    pub(crate) _share: Option<Taken>,
 }
 
 #[derive(Debug)]

@@ -99,11 +99,7 @@ impl Channel {
             let message = &routed.message;
             let returned = is_mandatory
                 .then(|| Box::new((Envelope::of(message, ""), message.payload.clone())));
-            self.accept(
-                routed,
-                returned,
-                Held { _shares: [Some(memory), None], ..Held::default() },
-            );
+            self.accept(routed, returned, Held { _share: Some(memory), ..Held::default() });
         }
         self.release_acks();
         if self.is_paused || !self.is_written() {

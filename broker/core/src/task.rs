@@ -86,9 +86,12 @@ pub(crate) fn drop_large(entries: usize, collection: impl Send + 'static) {
 }
 
 /// Bytes that keep `guard` until their last clone is dropped.
-pub(crate) fn guarded_bytes(bytes: Vec<u8>, guard: impl Send + 'static) -> bytes::Bytes {
+pub(crate) fn guarded_bytes(
+    bytes: impl Into<bytes::Bytes>,
+    guard: impl Send + 'static,
+) -> bytes::Bytes {
     struct Guarded<T> {
-        bytes: Vec<u8>,
+        bytes: bytes::Bytes,
         _guard: T,
     }
     impl<T> AsRef<[u8]> for Guarded<T> {
@@ -96,5 +99,5 @@ pub(crate) fn guarded_bytes(bytes: Vec<u8>, guard: impl Send + 'static) -> bytes
             &self.bytes
         }
     }
-    bytes::Bytes::from_owner(Guarded { bytes, _guard: guard })
+    bytes::Bytes::from_owner(Guarded { bytes: bytes.into(), _guard: guard })
 }

@@ -82,9 +82,9 @@ impl Entry {
         let service = Service::new(broker, self.common.service.clone());
         let front = Front {
             node: service.node_number().map(Into::into),
-            webhooks: Budget::new(Some(service.budget().max()), 0),
+            webhooks: Budget::charged_to(service.memory_account(), Some(service.budget().max()), 0),
+            forms: Budget::charged_to(service.memory_account(), Some(8 << 20), 0),
             service,
-            forms: Budget::new(Some(8 << 20), 0),
             common: Arc::clone(&self.common),
             legacy: legacy::Pool::default(),
         };

@@ -367,7 +367,7 @@ async fn accept(
         if made_room {
             // Lets that connection close before more descriptors are taken.
             tokio::task::yield_now().await;
-        } else if count > options.connections {
+        } else if count > options.connections || entry.common.connections.lack_memory() {
             // Best effort: a fresh connection takes so little.
             if listen.tls.is_none() {
                 let _ = stream.try_write(full().as_bytes());

@@ -368,7 +368,7 @@ pub enum NoMessages {
     Empty,
     /// All messages wait for their time.
     Delayed,
-    /// Too many messages wait for their retry: others are delivered when the first of these is ready.
+    /// Retries and dead messages take the queue's share of the memory, or of a full disk's reserve. New messages wait for those.
     DelayedCap,
     /// The queue is paused.
     Paused,

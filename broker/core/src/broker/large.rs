@@ -4,8 +4,10 @@ use super::{Broker, BrokerOptions};
 use crate::api::{Fault, Feature, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::message::long_envelope;
 use crate::owner::{LargeMessages, VolumeSize, check_room, check_size};
+use crate::share::MemoryAccount;
 use crate::task::{Boxed, boxed, on_other_thread};
 use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What a record needs beside its payload, and a file beside its records.
@@ -18,7 +20,11 @@ pub(super) const fn inline_max(payload_max: usize) -> usize {
 }
 
 /// What the smallest of these disks and its files allow.
-pub(super) fn limits(nodes: &[Node], options: &BrokerOptions, memory: usize) -> LargeMessages {
+pub(super) fn limits(
+    nodes: &[Node],
+    options: &BrokerOptions,
+    memory: &Arc<MemoryAccount>,
+) -> LargeMessages {
     let disks = nodes.iter().flat_map(|node| node.pressure().disks).filter(|disk| disk.total > 0);
     let disk = disks.map(|disk| disk.total).min();
     // By the storage format, the largest file has a 64th of its disk, rounded down to a power of two.

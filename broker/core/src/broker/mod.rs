@@ -13,6 +13,7 @@ mod filter;
 mod large;
 mod limits;
 mod look_up;
+mod memory;
 mod message;
 mod options;
 mod outcome;

@@ -34,8 +34,7 @@ use tokio::sync::Semaphore;
 
 /// Threads that may block on one device at a time.
 const BLOCKING: usize = 24;
-/// Throttles take their shares of at least this much memory, also if the limit is not known.
-const MEMORY_MIN: usize = 32 << 20;
+
 /// The most bytes of kept results, unless the settings say otherwise.
 const RESULTS_MAX: usize = 64 << 20;
 /// Stack traces get half of what results get, and at most this.
@@ -150,7 +149,14 @@ fn random(fs: &Arc<dyn FileSystem>) -> Result<[u8; 16], StartError> {
 pub(super) fn files(fs: &Arc<dyn FileSystem>, node: &Node) -> Files {
     let mut dirs = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs);
     let (store, dir) = (Store::Local(node.clone()), dirs.next().unwrap_or_default());
-    Files { store, fs: Arc::clone(fs), dir, given_up: BTreeSet::new(), tenancy: Arc::default() }
+    Files {
+        store,
+        fs: Arc::clone(fs),
+        dir,
+        given_up: BTreeSet::new(),
+        tenancy: Arc::default(),
+        memory: Arc::default(),
+    }
 }
 
 /// Refuses a directory whose catalogue, or whose mark of whose it is, was there and is not: it would be taken for a new one.
@@ -426,21 +432,21 @@ pub(super) async fn start(
     };
     step!("start_shards");
     let format = keeper.catalogue.format().clone();
-    let registry = Arc::new(Registry::default());
+    let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
+    let memory = Arc::new(crate::share::MemoryAccount::new(first.pressure().memory.limit));
+    let registry = Arc::new(Registry::new(Arc::clone(&memory)));
     super::catalogue::Store::note_tenants(&keeper.catalogue, &registry.tenancy, &time);
     if !extra.prefix_bytes.is_empty() {
         registry.stored.get_or_init(|| crate::share::StoredBytes::new(&extra.prefix_bytes));
     }
     let in_flight = Arc::new(AtomicU64::new(0));
-    let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
-    let memory =
-        usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
-    let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone(), cluster.is_some());
+
+    let grantor = Grantor::new(format.receipt_key, memory.part(8), time.clone(), cluster.is_some());
     grantor.set_tenancy(Arc::clone(&registry.tenancy));
-    let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 3));
+    let index_budget = Budget::new(&memory, options.index_bytes.unwrap_or(memory.part(3)));
     let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
-    let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory / 16));
+    let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory.part(16)));
     let (node, clock, catalogue) = (first.clone(), time.clone(), keeper.catalogue.clone());
     let budgets =
         [(outcome::RESULTS, results_max), (outcome::TRACES, TRACES_MAX.min(results_max / 2))];
@@ -460,7 +466,7 @@ pub(super) async fn start(
     let (configured, admin) = ((&options.node.limits, &options.rates), keeper.catalogue.admin());
     let settings = Arc::new(Settings::new(configured, admin, limiter, nodes.clone(), time.clone()));
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
-    let large = Arc::new(super::large::limits(&nodes, &options, memory));
+    let large = Arc::new(super::large::limits(&nodes, &options, &memory));
     registry.set_older_nodes(cluster.is_some());
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
@@ -504,7 +510,11 @@ pub(super) async fn start(
             key: format.receipt_key,
             key_window_ms: options.key_window_ms(),
         };
-        let files = Files { tenancy: Arc::clone(&registry.tenancy), ..files(&fs, node) };
+        let files = Files {
+            tenancy: Arc::clone(&registry.tenancy),
+            memory: Arc::clone(&memory),
+            ..files(&fs, node)
+        };
         if let Some(cluster) = &cluster {
             for shard in 0..format.shards {
                 let ((handle, inbox), shared) = (Inbox::open(), Arc::clone(&shared));

@@ -5,7 +5,7 @@ use crate::api::{QueueId, QueueSettings};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-/// So many keys of a shard are always kept.
+/// So many keys of a shard are kept, if the memory limit allows it.
 pub(super) const KEPT: usize = 200_000;
 
 /// How long a queue remembers, and whose share it uses.

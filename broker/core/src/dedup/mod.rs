@@ -27,7 +27,7 @@ pub use store::ENTRY_BYTES;
 use crate::api::{Band, ByQueue, QueueId, QueueSettings, Seq, StoredMessage};
 use crate::boot;
 use crate::event::{Place, Stamp};
-use crate::share::Tenancy;
+use crate::share::{Charge, MemoryAccount, Tenancy, Use};
 use long::{Long, Window};
 use plimsoll::Offset;
 use std::collections::BTreeMap;
@@ -102,6 +102,9 @@ pub struct DedupIndex {
     pub(crate) tenancy: Arc<Tenancy>,
     /// When the newest key expires that has left for its tenant's share. A load skips older ones.
     floors: BTreeMap<(QueueId, Tag), u64>,
+    /// For the ordinary entries and the long ones, each with the bytes that the account allows.
+    memory: Option<[Charge; 2]>,
+    allowed: [usize; 2],
 }
 
 impl DedupIndex {
@@ -122,7 +125,29 @@ impl DedupIndex {
             lacks_some: false,
             tenancy: Arc::default(),
             floors: BTreeMap::new(),
+            memory: None,
+            allowed: [usize::MAX; 2],
         }
+    }
+
+    pub(crate) fn charge_to(&mut self, account: &Arc<MemoryAccount>) {
+        self.memory = Some(
+            [Use::IdempotencyKeys, Use::WebhookKeys].map(|purpose| account.charge(purpose, 0)),
+        );
+    }
+
+    /// Brings the charges up to date. What is over the account's bound leaves with the next entry.
+    pub(crate) fn charge(&mut self) {
+        if let Some([short, long]) = &mut self.memory {
+            self.allowed = [
+                short.set_within(self.store.cost(), 8),
+                long.set_within(self.long.store.cost(), 16),
+            ];
+        }
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.max_bytes.min(self.allowed[0])
     }
 
     /// Takes a queue's settings. If its window changes, its entries keep their ages.
@@ -362,6 +387,7 @@ impl DedupIndex {
                 return;
             }
         }
+        self.charge();
         self.put(id, queue, (mark, tenant), carried, expires);
     }
 
@@ -382,12 +408,12 @@ impl DedupIndex {
         let newest = self.newest.entry(queue).or_default();
         *newest = expires.max(*newest);
         if self.is_long(queue) {
-            self.dropped += self.long.trim(long::KEPT);
+            self.dropped += self.long.trim(long::KEPT.min(self.allowed[1] / ENTRY_BYTES));
         }
-        if self.store.cost() > self.max_bytes && self.tenancy.is_used() {
+        if self.store.cost() > self.bytes_max() && self.tenancy.is_used() {
             self.make_room();
         }
-        while self.store.cost() > self.max_bytes && self.store.remove_oldest() {
+        while self.store.cost() > self.bytes_max() && self.store.remove_oldest() {
             self.dropped += 1;
         }
     }

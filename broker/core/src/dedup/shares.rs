@@ -26,7 +26,7 @@ impl DedupIndex {
             own.0.extend(keys);
             own.1.push((queue, tenant));
         }
-        let excess = self.store.cost().saturating_sub(self.max_bytes / 16 * 15);
+        let excess = self.store.cost().saturating_sub(self.bytes_max() / 16 * 15);
         let room = self.store.marks().saturating_sub(excess.div_ceil(ENTRY_BYTES));
         let kept = share::level(tenants.values().map(|of| of.0.len()), room);
         for (mut keys, queues) in tenants.into_values().filter(|of| of.0.len() > kept) {

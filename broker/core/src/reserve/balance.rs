@@ -2,7 +2,7 @@
 
 use super::Class;
 use crate::api::Fault;
-use crate::share::JobRoom;
+use crate::share::{JobRoom, StateBytes};
 use plimsoll::{Level, LimitReason, Limited, Reserve, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -37,6 +37,7 @@ pub(crate) struct Needs {
     pub(crate) rewrite: u64,
     /// The files of its event log that will return to the reserve.
     pub(crate) taken: u64,
+    pub(crate) memory: StateBytes,
 }
 
 /// A shard's part of the reserve.
@@ -52,6 +53,8 @@ pub(crate) struct Claim {
     writing: u64,
     /// Shards take turns to rewrite, so only the largest counts.
     rewrite: u64,
+    /// Every replica must also have memory for the shard's state.
+    pub(crate) memory: StateBytes,
 }
 
 /// What a node tells the leaders of its shards: the bytes that its reserve can pay for.
@@ -74,8 +77,10 @@ pub(crate) struct Shares {
 
 impl Shares {
     /// The bytes of large messages that may be copied.
-    pub(super) fn for_parts(self) -> u64 {
-        self.copies.min(UNWRITTEN_MAX.saturating_sub(self.unwritten))
+    pub(super) fn for_parts(self, memory_limit: u64) -> u64 {
+        let most =
+            if memory_limit == 0 { UNWRITTEN_MAX } else { UNWRITTEN_MAX.min(memory_limit / 6) };
+        self.copies.min(most.saturating_sub(self.unwritten))
     }
 
     pub(crate) fn least(self, other: Self) -> Self {
@@ -138,6 +143,7 @@ impl Balance {
             least: sum.least + one.least,
             writing: sum.writing + one.writing,
             rewrite: sum.rewrite.max(one.rewrite),
+            ..sum
         });
         Self { all, ..empty }
     }
@@ -182,6 +188,7 @@ impl Balance {
             least: self.cost(needs.now + needs.now / 8) + files / 2,
             writing,
             rewrite: self.cost(needs.rewrite),
+            memory: needs.memory,
         }
     }
 

@@ -119,7 +119,10 @@ impl Account {
 
     pub(crate) fn set_peers(&self, own: Shares, peers: Option<Shares>) {
         let mut state = lock(&self.state);
-        (state.peers, state.for_parts) = (peers, peers.map_or(own, |of| of.least(own)).for_parts());
+        (state.peers, state.for_parts) = (
+            peers,
+            peers.map_or(own, |of| of.least(own)).for_parts(self.node.pressure().memory.limit),
+        );
     }
 
     /// Whether every node can pay for copies of `all` bytes of large messages. If so, the `first` are counted.

@@ -279,6 +279,15 @@ impl Topology {
         self.exchanges.len() + self.bindings
     }
 
+    pub(crate) fn memory(&self) -> usize {
+        Self::memory_of((self.entries(), self.bytes))
+    }
+
+    /// About the memory for so many entries with so many bytes of JSON. The catalogue has a copy of the durable ones.
+    pub(crate) const fn memory_of((entries, bytes): (usize, usize)) -> usize {
+        2_048 * entries + 4 * bytes
+    }
+
     /// About what it takes as JSON.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes

@@ -1,41 +1,32 @@
 //! The memory that the indexes of all queues share.
 
+use crate::share::{Charge, MemoryAccount, Use};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// One index's share. It is given back when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    all: Arc<AtomicUsize>,
+    own: Charge,
     max: usize,
-    own: usize,
 }
 
 impl Budget {
-    pub(crate) fn new(max: usize) -> Self {
-        Self { all: Arc::default(), max, own: 0 }
+    pub(crate) fn new(account: &Arc<MemoryAccount>, max: usize) -> Self {
+        Self { own: account.charge(Use::Indexes, 0), max }
     }
 
     /// Another share of the same memory.
     pub(crate) fn share(&self) -> Self {
-        Self { all: Arc::clone(&self.all), max: self.max, own: 0 }
+        Self::new(self.own.account(), self.max)
     }
 
     pub(super) fn set(&mut self, bytes: usize) {
-        if bytes != self.own {
-            // The sum wraps, so this subtracts too.
-            self.all.fetch_add(bytes.wrapping_sub(self.own), Ordering::Relaxed);
-            self.own = bytes;
-        }
+        self.own.set(bytes as u64);
     }
 
+    /// An index only saves reads, so it leaves as much as it takes.
     pub(super) fn is_spent(&self) -> bool {
-        self.all.load(Ordering::Relaxed) >= self.max
-    }
-}
-
-impl Drop for Budget {
-    fn drop(&mut self) {
-        self.set(0);
+        let account = self.own.account();
+        account.charged(Use::Indexes) >= account.balance().free().min(self.max as u64)
     }
 }

@@ -41,6 +41,8 @@ const STEPS_MAX: usize = 1_024;
 const CHANGES_MAX: usize = 4_096;
 /// The line in which suspects wait while a receiver may have none.
 const SUSPECTS: u64 = 1;
+/// The line in which messages without an entry wait while there is no memory for one.
+const MEMORY: u64 = 2;
 
 /// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
 /// [`Schedule::discard`].
@@ -85,6 +87,7 @@ pub(crate) struct Schedule {
     passed: usize,
     /// So many more suspects may be picked.
     suspects_left: usize,
+    allows_fresh: bool,
 }
 
 impl Drop for Schedule {
@@ -129,6 +132,7 @@ impl Schedule {
             receivable: 0,
             passed: 0,
             suspects_left: usize::MAX,
+            allows_fresh: true,
         }
     }
 
@@ -146,6 +150,13 @@ impl Schedule {
     pub(crate) fn allow_suspects(&mut self, count: usize) {
         if std::mem::replace(&mut self.suspects_left, count) == 0 && count > 0 {
             self.index.wake(SUSPECTS);
+        }
+    }
+
+    /// While this is off, messages that have their entries pass those that have none.
+    pub(crate) fn allow_fresh(&mut self, is_allowed: bool) {
+        if !std::mem::replace(&mut self.allows_fresh, is_allowed) && is_allowed {
+            self.index.wake(MEMORY);
         }
     }
 
@@ -285,6 +296,13 @@ impl Schedule {
                     until: None,
                     is_asked: false,
                 });
+            } else if !self.allows_fresh && state.phase(one.place) == Phase::Fresh {
+                self.index.park(Obstacle {
+                    line: MEMORY,
+                    throttle: 0,
+                    until: None,
+                    is_asked: false,
+                });
             } else if let Some(obstacle) = self.obstacle(&one, now) {
                 self.park(&one, obstacle);
             } else {
@@ -311,7 +329,7 @@ impl Schedule {
 
     /// Passes over swept messages until the first one can go.
     fn next_swept(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
-        if self.is_behind() {
+        if self.is_behind() || !self.allows_fresh {
             return None;
         }
         loop {

@@ -43,6 +43,10 @@ fn of_queues<'a>(
     let mut items: BTreeMap<Concern, Vec<AttentionItem>> = BTreeMap::new();
     for queue in all {
         for (concern, waits) in queue.explained.problems() {
+            // Only a queue's own share has no time to retry. The broker has its own item for the level.
+            if concern == Concern::Memory && waits.ends_in.is_some() {
+                continue;
+            }
             let Some(since_ms) = alert_since(concern, queue, now_ms) else { continue };
             let (alike, name) = (items.entry(concern).or_default(), queue.summary.name.as_str());
             if alike.len() < QUEUES_MAX && known.insert((waits.reason, name.to_owned())) {
@@ -63,10 +67,12 @@ fn alert_since(concern: Concern, queue: &Figures, now_ms: u64) -> Option<u64> {
     use Concern as C;
     match concern {
         // The broker has its own items for these, one for a whole disk.
-        C::Storage | C::Disk | C::Memory | C::Slowed | C::DeadLetters => None,
+        C::Storage | C::Disk | C::Slowed | C::DeadLetters => None,
         // These hold nothing up.
         C::Dying | C::FallingBehind => None,
-        C::Full | C::Schedule | C::Retrying | C::Settings => Some(queue.concerned_since_ms),
+        C::Memory | C::Full | C::Schedule | C::Retrying | C::Settings => {
+            Some(queue.concerned_since_ms)
+        }
         _ => Some(now_ms.saturating_sub(queue.oldest_ready_ms.filter(|ms| *ms >= READY_FOR_MS)?)),
     }
 }

@@ -7,13 +7,13 @@
 
 use super::Error;
 use super::intake::Ticket;
-use super::large::{Reservation, keeping};
-use crate::share::{Pool, Taken, Tenant};
+use super::large::Reservation;
+use crate::share::{MemoryAccount, Oversize, Pool, Taken, Tenant, Use};
+use crate::task::guarded_bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What one permit stands for: a semaphore counts in 32 bits.
+/// A body counts in steps of this size, which covers what a small request takes beside its body.
 const UNIT: u64 = 1024;
 const PUBLISH_MIN: u64 = 8 << 20;
 const PUBLISH_MAX: u64 = 1 << 30;
@@ -22,36 +22,21 @@ const OTHERS_MIN: u64 = 1 << 20;
 /// Memory for what clients send, and for what they have not read yet.
 #[derive(Debug)]
 pub struct Budget {
-    publish: Share,
-    others: Share,
-    answers: Share,
+    publish: Arc<Pool>,
+    others: Arc<Pool>,
+    answers: Arc<Pool>,
     /// How many publishes it has refused.
     pub(super) refused: AtomicU64,
 }
 
-#[derive(Debug)]
-struct Share {
-    free: Arc<Semaphore>,
-    max: u32,
-    /// The bytes that tenants hold.
-    tenants: Arc<Pool>,
-}
-
 /// Bytes that are taken; dropping it gives them back.
 #[derive(Debug, Default)]
-pub struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>, Option<Arc<Shared>>);
-
-/// What the parts of a hold keep together.
-#[derive(Debug)]
-enum Shared {
-    OfTenant { _share: Taken },
-    Large { _memory: Reservation },
-}
+pub struct Hold(Option<Taken>, Option<Ticket>, Option<Arc<Reservation>>);
 
 #[doc(hidden)]
 impl From<Reservation> for Hold {
     fn from(memory: Reservation) -> Self {
-        Self(None, None, Some(Arc::new(Shared::Large { _memory: memory })))
+        Self(None, None, Some(Arc::new(memory)))
     }
 }
 
@@ -66,71 +51,55 @@ pub enum BudgetPart {
     Answers,
 }
 
-impl Share {
-    fn new(bytes: u64) -> Self {
-        let max = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX >> 4).max(1);
-        let tenants = Pool::exact(u64::from(max) * UNIT);
-        Self { free: Arc::new(Semaphore::new(max as usize)), max, tenants }
-    }
-
-    /// Never more than there is at all: a single body may take everything, and none waits for ever.
-    fn units(&self, bytes: u64) -> u32 {
-        u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.max)
-    }
-
-    fn bytes_free(&self) -> u64 {
-        self.free.available_permits() as u64 * UNIT
-    }
-}
-
 impl Hold {
     /// Takes so many bytes out of it, or all that are left.
     pub fn split(&mut self, bytes: u64) -> Self {
-        let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.units());
-        Self(self.0.as_mut().and_then(|held| held.split(units as usize)), None, self.2.clone())
+        Self(self.0.as_mut().map(|held| held.split(whole(bytes))), None, self.2.clone())
     }
 
     pub(super) fn is_large(&self) -> bool {
-        matches!(self.2.as_deref(), Some(Shared::Large { .. }))
+        self.2.is_some()
     }
 
     /// The same bytes. If they are a large body, they keep its memory too.
     #[doc(hidden)]
     #[must_use]
     pub fn share_with(&self, bytes: bytes::Bytes) -> bytes::Bytes {
-        if self.is_large() { keeping(bytes, self.2.clone()) } else { bytes }
+        if self.is_large() { guarded_bytes(bytes, self.2.clone()) } else { bytes }
     }
 
     /// The bytes count for their queue as long as they are held.
     pub(super) fn attach(&mut self, ticket: Option<Ticket>) {
         self.1 = ticket;
     }
+}
 
-    fn add(&mut self, more: OwnedSemaphorePermit) {
-        match &mut self.0 {
-            Some(held) => held.merge(more),
-            None => self.0 = Some(more),
-        }
-    }
-
-    fn units(&self) -> u32 {
-        self.0.as_ref().map_or(0, |held| u32::try_from(held.num_permits()).unwrap_or(u32::MAX))
-    }
+const fn whole(bytes: u64) -> u64 {
+    bytes.div_ceil(UNIT).saturating_mul(UNIT)
 }
 
 impl Budget {
     /// A budget of `bytes` for publishes, or a tenth of the memory limit, within bounds.
     pub fn new(bytes: Option<u64>, memory_limit: u64) -> Self {
+        Self::charged_to(&Arc::default(), bytes, memory_limit)
+    }
+
+    /// The same, within an account.
+    #[doc(hidden)]
+    pub fn charged_to(account: &Arc<MemoryAccount>, bytes: Option<u64>, memory_limit: u64) -> Self {
         let bytes = bytes.unwrap_or((memory_limit / 10).clamp(PUBLISH_MIN, PUBLISH_MAX));
+        let pool = |purpose, bytes: u64| {
+            account.pool(purpose, (bytes / UNIT).max(1) * UNIT, Oversize::Waits)
+        };
         Self {
-            publish: Share::new(bytes),
-            others: Share::new((bytes / 4).max(OTHERS_MIN)),
-            answers: Share::new(bytes),
+            publish: pool(Use::Publishes, bytes),
+            others: pool(Use::Workers, (bytes / 4).max(OTHERS_MIN)),
+            answers: pool(Use::Deliveries, bytes),
             refused: 0.into(),
         }
     }
 
-    fn share(&self, part: BudgetPart) -> &Share {
+    const fn pool(&self, part: BudgetPart) -> &Arc<Pool> {
         match part {
             BudgetPart::Publish => &self.publish,
             BudgetPart::Others => &self.others,
@@ -155,30 +124,19 @@ impl Budget {
         hold: &mut Hold,
         bytes: u64,
     ) -> Result<(), Error> {
-        let share = self.share(part);
-        let missing = share.units(bytes).saturating_sub(hold.units());
-        if missing == 0 {
+        let pool = self.pool(part);
+        hold.0.take_if(|held| !held.is_from(pool));
+        let held = hold.0.get_or_insert_with(|| pool.nothing(tenant));
+        let all = whole(bytes).min(pool.total());
+        let missing = all.saturating_sub(held.amount());
+        if missing == 0 || pool.try_add(held, missing) {
             return Ok(());
+        } else if part == BudgetPart::Publish {
+            return Err(self.refuse(pool.spare(tenant), bytes));
         }
-        if tenant.is_some() {
-            let all = u64::from(share.units(bytes)) * UNIT;
-            hold.2 = None;
-            let taken = match share.tenants.try_take(tenant, all) {
-                Some(taken) => taken,
-                None if part == BudgetPart::Publish => {
-                    return Err(self.refuse(share.tenants.room(tenant), bytes));
-                }
-                None => Box::pin(share.tenants.take(tenant, all)).await,
-            };
-            hold.2 = Some(Arc::new(Shared::OfTenant { _share: taken }));
-        }
-        let free = Arc::clone(&share.free);
-        let more = match part {
-            BudgetPart::Publish => free.try_acquire_many_owned(missing).ok(),
-            // What is held while more is waited for is bounded: a body of these is at most a quarter of the share.
-            BudgetPart::Others | BudgetPart::Answers => free.acquire_many_owned(missing).await.ok(),
-        };
-        hold.add(more.ok_or_else(|| self.refuse(self.free(), bytes))?);
+        // Two bodies that each held a part could wait for each other.
+        hold.0 = None;
+        hold.0 = Some(pool.take(tenant, all).await);
         Ok(())
     }
 
@@ -187,20 +145,14 @@ impl Budget {
         Error::no_memory(free, bytes)
     }
 
-    /// The tenants' shares of the memory for publishes, for a protocol whose publishes wait for them.
-    #[doc(hidden)]
-    pub fn publishers(&self) -> Arc<Pool> {
-        Arc::clone(&self.publish.tenants)
-    }
-
     /// Bytes that a publish can take now.
     pub fn free(&self) -> u64 {
-        self.publish.bytes_free()
+        self.publish.room(&None)
     }
 
     /// Bytes of the whole share of publishes.
     pub fn max(&self) -> u64 {
-        u64::from(self.publish.max) * UNIT
+        self.publish.total()
     }
 }
 

@@ -7,6 +7,7 @@ use crate::api::{Exemptions, Explained, Fault, FaultKind, Feature, QueueSummary,
 use crate::broker::{Actor, Broker, Route};
 use crate::json;
 use crate::name::QueueName;
+use crate::share::Use;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -192,6 +193,8 @@ impl Caller {
     /// There was none for a while.
     pub async fn hold_response(&self, bytes: usize) -> Result<Hold, Error> {
         let (service, mut hold) = (&self.service, Hold::default());
+        // The response is in memory while it waits, too.
+        let _waiting = service.memory_account().charge(Use::Deliveries, bytes as u64);
         let covered =
             service.budget.cover_for(self.sharer(), BudgetPart::Answers, &mut hold, bytes as u64);
         // Deliveries that another node has made cannot be undone here.

@@ -1,10 +1,14 @@
 //! Counts the connections of all protocols.
 
 use super::lobby::{Lobby, Seat};
+use crate::share::{Charge, MemoryAccount, Use};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
+
+/// About the memory of an idle connection.
+const CONNECTION: u64 = 12 << 10;
 
 /// The open connections. They are counted before there is a broker, too.
 #[derive(Debug)]
@@ -14,15 +18,19 @@ pub struct Connections {
     /// With more connections than these, those beyond take no publishes.
     publishers_max: usize,
     lobby: Arc<Lobby>,
+    memory: OnceLock<Arc<MemoryAccount>>,
 }
 
 /// Counts a connection, until it is dropped.
 #[derive(Debug)]
-pub struct Counted(Arc<Connections>);
+pub struct Counted {
+    connections: Arc<Connections>,
+    _memory: Option<Charge>,
+}
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Relaxed);
+        self.connections.open.fetch_sub(1, Relaxed);
     }
 }
 
@@ -36,7 +44,18 @@ impl Connections {
             max,
             publishers_max,
             lobby: Lobby::new(max, publishers_max),
+            memory: OnceLock::new(),
         })
+    }
+
+    pub(super) fn charge_to(&self, account: &Arc<MemoryAccount>) {
+        self.memory.get_or_init(|| Arc::clone(account));
+    }
+
+    /// Whether there is no memory for another connection over HTTP.
+    #[doc(hidden)]
+    pub fn lack_memory(&self) -> bool {
+        self.memory.get().is_some_and(|account| !account.admits_connection(true))
     }
 
     /// How many there are now.
@@ -61,7 +80,11 @@ impl Connections {
 
     /// One more connection, with how many there are now.
     pub fn count(self: &Arc<Self>) -> (Counted, usize) {
-        (Counted(Arc::clone(self)), self.open.fetch_add(1, Relaxed) + 1)
+        let memory = self.memory.get().map(|account| account.charge(Use::Connections, CONNECTION));
+        (
+            Counted { connections: Arc::clone(self), _memory: memory },
+            self.open.fetch_add(1, Relaxed) + 1,
+        )
     }
 
     /// Lists a connection as not logged in. It must close if the receiver gets a value.

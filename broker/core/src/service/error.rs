@@ -1,7 +1,8 @@
 //! Errors as callers see them, on whichever node they arise.
 
 use crate::api::{Fault, FaultKind, Full, Label, label};
-use plimsoll::{Level, LimitReason, Limited, WriteClass};
+use crate::share::short_of_memory;
+use plimsoll::{LimitReason, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fmt;
@@ -135,11 +136,6 @@ impl Error {
             details.insert(field.to_owned(), value);
         }
     }
-}
-
-fn short_of_memory(detail: String) -> Limited {
-    let (reason, class) = (LimitReason::Memory, WriteClass::Publish);
-    Limited::new(reason, class, Level::Hard, Duration::from_secs(1), detail)
 }
 
 fn details(fault: &Fault) -> Option<Value> {

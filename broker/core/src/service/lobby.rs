@@ -37,7 +37,7 @@ impl Lobby {
     pub(super) fn new(connections_max: usize, publishers_max: usize) -> Arc<Self> {
         let spared = (connections_max / 8).min(SPARED_MAX);
         let kept = (connections_max - publishers_max).min(publishers_max / 8);
-        let [places, kept] = [publishers_max, kept].map(|of| Pool::exact(of as u64));
+        let [places, kept] = [publishers_max, kept].map(|of| Pool::new(of as u64));
         Arc::new(Self { strangers: Strangers::new().into(), spared, places, kept })
     }
 

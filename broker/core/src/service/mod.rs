@@ -163,20 +163,23 @@ impl Service {
     #[must_use]
     pub fn new(broker: Broker, options: Options) -> Arc<Self> {
         let memory = broker.nodes().first().map_or(0, |node| node.pressure().memory.limit);
-        let (budget, meter) = (Budget::new(options.body_budget, memory), Meter::new());
+        let account = broker.memory_account();
+        options.connections.charge_to(account);
+        let (budget, meter) =
+            (Budget::charged_to(account, options.body_budget, memory), Meter::new());
         // Whoever asks first hears what was used since the start.
         meter.read();
         let service = Arc::new(Self {
             keyring: broker.keyring(),
             logins: login::Logins::new(&options),
             intake: intake::Intake::new(budget.max()),
-            large: LargeMemory::new(budget.max(), memory),
+            large: LargeMemory::new(account, budget.max(), memory),
             budget,
             broker,
             options,
             refused: Default::default(),
             lately: Default::default(),
-            listeners: Pool::exact(crate::feed::LISTENERS_MAX as u64),
+            listeners: Pool::new(crate::feed::LISTENERS_MAX as u64),
             subscriptions: Default::default(),
             amqp: Default::default(),
             amqp_ports: Default::default(),

@@ -26,6 +26,7 @@ async fn each_second(service: &Service, broker: &Broker) {
     let (mut open, mut audited) = (Open::new(), broker.last_audit_id());
     loop {
         tick.tick().await;
+        broker.measure_memory();
         let (stats, time) = (broker.stats(), broker.time());
         let disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
         let tightest = disks.min_by_key(|disk| disk.free.saturating_sub(disk.thresholds.hard));

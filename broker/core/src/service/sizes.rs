@@ -3,10 +3,16 @@
 use super::{Caller, Error, ErrorKind, LargeMemory, Service};
 use crate::api::FaultKind;
 use crate::name::QueueName;
+use crate::share::MemoryAccount;
 use serde_json::json;
+use std::sync::Arc;
 
 #[doc(hidden)]
 impl Service {
+    pub fn memory_account(&self) -> &Arc<MemoryAccount> {
+        self.broker.memory_account()
+    }
+
     pub const fn large_memory(&self) -> &LargeMemory {
         &self.large
     }
@@ -45,7 +51,7 @@ impl Caller {
         if max == usual || self.grant().covers(queue.as_str()) { max } else { usual }
     }
 
-    /// Whose half of the memory for large messages it uses. A queue that takes nothing then holds up no other.
+    /// Whose share of the memory for large messages it uses. A queue that takes nothing then holds up no other.
     pub fn party(&self, queue: Option<&QueueName>) -> String {
         match self.sharer() {
             Some(tenant) => format!("tenant {tenant}"),

@@ -1,12 +1,15 @@
 //! The bounds that all tenants have in common. Each tenant gets three quarters of what the others leave, so none can use one up.
 
 mod follow_ups;
+mod memory;
 mod pool;
 mod stored;
 mod tenancy;
 
 pub(crate) use follow_ups::{Backlog, Disks, Growth, JobRoom, QueueGrowth};
-pub use pool::{Pool, Taken, Tenant};
+pub(crate) use memory::{Balance, StateBytes, short_of_memory};
+pub use memory::{Charge, MemoryAccount, Use};
+pub use pool::{Oversize, Pool, Taken, Tenant};
 pub(crate) use stored::StoredBytes;
 pub(crate) use tenancy::{Sharer, Tenancy, Who};
 

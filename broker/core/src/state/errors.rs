@@ -46,6 +46,14 @@ impl Errors {
 }
 
 impl Shard {
+    /// Forgets the oldest texts, until the others fit into so many bytes whatever their length.
+    pub(crate) fn trim_errors(&mut self, bytes: usize) {
+        while self.errors.texts.len() > bytes / crate::event::ERROR_MAX {
+            self.errors.texts.pop_front();
+            self.errors.gone += 1;
+        }
+    }
+
     /// What the last consumer that said so said went wrong with a dead message.
     #[must_use]
     pub fn error(&self, dead: &Dead) -> Option<&str> {

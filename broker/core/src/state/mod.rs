@@ -15,6 +15,7 @@ pub(crate) mod groups;
 mod index;
 mod lease;
 mod lease_ranges;
+pub(crate) mod memory;
 mod offsets;
 mod pacing;
 mod plan;

@@ -101,7 +101,15 @@ impl Queue {
         plan
     }
 
-    /// The same with ranges that hold nothing else, so that there are several of a band where some have left; and of each band at
+    /// The same of the messages that have their entries.
+    pub(crate) fn plan_entries(&self, mut max: usize) -> Vec<Next> {
+        let (mut plan, bands) = (Vec::new(), self.bands().map(|(band, _)| band));
+        let again = bands.flat_map(|band| self.before_turns(band).chain(self.in_turn(band)));
+        self.plan_redeliveries(again, &mut max, &mut plan);
+        plan
+    }
+
+    /// As [`Self::plan`], with ranges that hold nothing else, so that there are several of a band where some have left; and of each band at
     /// least `most` fresh ones, if there are as many, for those who leave some of them out.
     #[must_use]
     pub fn plan_exact(&self, max: usize, most: usize) -> Vec<Next> {

@@ -110,7 +110,8 @@ impl Replay {
     }
 
     fn restore(&mut self, snapshot: &Unfinished) -> Result<(), BadEvent> {
-        let mut shard = Shard::restore(&snapshot.parts, &self.frame)?;
+        let exists = |id| self.catalogue.contains_key(&id);
+        let mut shard = Shard::restore_some(&snapshot.parts, &self.frame, &exists)?;
         let deleted = shard.queues().map(|(id, _)| id);
         let deleted: Vec<_> = deleted.filter(|id| !self.catalogue.contains_key(id)).collect();
         for id in deleted {
@@ -133,7 +134,7 @@ impl Replay {
     }
 
     /// Whether this record makes a snapshot whole.
-    pub(crate) fn is_completed_by(&self, entry: &Entry) -> bool {
+    fn is_completed_by(&self, entry: &Entry) -> bool {
         let (Entry::SnapshotEnd { parts }, Some(snapshot)) = (entry, &self.snapshot) else {
             return false;
         };

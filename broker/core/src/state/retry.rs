@@ -4,10 +4,6 @@ use super::queue::Queue;
 use super::tracked::State;
 use crate::api::QueueSettings;
 
-/// The most messages of a queue that may wait for their retry while others are delivered: each has an entry in memory, and
-/// consumers that fail would make as many as there are messages.
-pub(super) const RETRIES_MAX: usize = 100_000;
-
 /// Of messages that were never delivered, so many times as many are made ready at once: they have no entries.
 const WAITS_TIMES: usize = 16;
 
@@ -29,6 +25,11 @@ impl Queue {
         retry.into_iter().chain(self.next_waiting()).min()
     }
 
+    /// The same, if any message waits for a retry.
+    pub(crate) fn next_retry(&self) -> Option<u64> {
+        self.index.delayed.first().filter(|_| self.index.retries > 0).map(|(due, _)| *due)
+    }
+
     /// When the next lease or delay ends.
     #[must_use]
     pub fn next_change(&self) -> Option<u64> {
@@ -40,10 +41,10 @@ impl Queue {
         self.index.retries + self.index.redelivered
     }
 
-    /// So many messages wait for their retry that no others may be delivered: each has an entry in memory.
+    /// As many messages wait for their retry as the disk's reserve is made for. On a full disk no others are delivered.
     #[must_use]
     pub fn is_held_up(&self) -> bool {
-        self.index.delayed.len() >= RETRIES_MAX
+        self.index.retries >= super::size::RETRIES_RESERVED
     }
 
     /// Makes at most `max` messages ready that were given back and whose time has come by `now_ms`, and more that were never

@@ -36,6 +36,8 @@ pub struct Shard {
     pub(super) timetables: BTreeMap<QueueId, crate::timetable::Timetable>,
     /// Of all timetables.
     pub(crate) schedule_bytes: usize,
+    /// The most bytes of error texts in a snapshot, for dead messages and again for the others. A snapshot repeats a text for each message.
+    pub(crate) texts_max: Option<u64>,
 }
 
 /// What is kept over all queues.

@@ -1,6 +1,5 @@
 //! About how large a shard's smallest snapshot is, from counts alone. Each snapshot that is made shows what this misses.
 
-use super::retry::RETRIES_MAX;
 use super::{Queue, Shard};
 use crate::api::QueueSettings;
 
@@ -15,7 +14,9 @@ const BUCKET: u64 = 44;
 /// About what a record adds to the bytes of its message.
 const RECORD: u64 = 64;
 /// So few entries of a queue do not matter when the reserve is low.
-const FEW: usize = 1_000;
+const FEW: u64 = 1_000;
+/// The reserve has room for so many more retries of each queue with a backlog.
+pub(super) const RETRIES_RESERVED: u64 = 100_000;
 
 /// The most messages that are dead or in flight.
 fn larger_entries(settings: &QueueSettings) -> u64 {
@@ -49,7 +50,7 @@ impl Queue {
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
         let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);
         let larger = larger_entries(&self.settings);
-        let coming = fresh.min(larger.saturating_add(RETRIES_MAX as u64));
+        let coming = fresh.min(larger.saturating_add(RETRIES_RESERVED));
         // Each message may have a key of its own, whose bucket outlives it.
         (
             now,
@@ -63,7 +64,7 @@ impl Queue {
     pub(crate) fn deliveries_without_growth(&self) -> u64 {
         if self.keyed_throttles() > 0 {
             0
-        } else if self.index.delayed.len() + self.index.dead.len() < FEW {
+        } else if self.index.retries + (self.index.dead.len() as u64) < FEW {
             u64::MAX
         } else {
             self.index.redeliveries.len() as u64

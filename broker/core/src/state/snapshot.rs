@@ -106,6 +106,7 @@ impl Shard {
 
     fn encode(&self, detail: Detail, part_max: usize, max: u64) -> Option<Vec<Vec<u8>>> {
         let mut to = Writer { parts: Vec::new(), item: Vec::new(), part_max, bytes: 0 };
+        let mut texts = [self.texts_max.unwrap_or(u64::MAX); 2];
         to.item.push(VERSION);
         wire::put_fixed(&mut to.item, self.boot);
         to.end_item();
@@ -133,7 +134,10 @@ impl Shard {
             let mut before = (0, 0);
             for (place, tracked) in &queue.tracked {
                 to.item.push(LIVE);
-                let error = self.errors.get(tracked.error).filter(|_| detail == Detail::All);
+                let left = &mut texts[usize::from(matches!(tracked.state, State::Dead(_)))];
+                let error =
+                    self.errors.get(tracked.error).filter(|_| detail == Detail::All && *left > 0);
+                *left = left.saturating_sub(error.map_or(0, str::len) as u64);
                 let least = (detail == Detail::Least).then(|| tracked.without_details());
                 put_live(&mut to.item, *place, least.as_ref().unwrap_or(tracked), error, before);
                 to.end_item();
@@ -204,25 +208,20 @@ impl Shard {
     /// # Errors
     /// [`BadEvent`], for bytes that [`Shard::snapshot`] does not write; its place is that in the part.
     pub fn restore(parts: &[Vec<u8>], frame: &Frame) -> Result<Self, BadEvent> {
+        Self::restore_some(parts, frame, &|_| true)
+    }
+
+    /// The same without the entries of the queues that `keeps` leaves out.
+    pub(super) fn restore_some(
+        parts: &[Vec<u8>],
+        frame: &Frame,
+        keeps: &dyn Fn(QueueId) -> bool,
+    ) -> Result<Self, BadEvent> {
         let mut shard = Self { boot: frame.boot, ..Self::default() };
-        let mut first = parts.first().map_or(Reader::new(&[]), |part| Reader::new(part));
-        if first.byte()? != VERSION {
-            return Err(BadEvent { at: 0, reason: "a snapshot of another version" });
-        }
-        let mut load = Load {
-            same_boot: first.fixed()? == frame.boot && frame.boot != crate::boot::UNKNOWN,
-            frame,
-            queue: None,
-            offset: 0,
-            seq: 0,
-            finished: 0,
-            buried: 0,
-            newer: Vec::new(),
-            changes: Vec::new(),
-        };
-        load.part(&mut shard, first)?;
+        let mut load = Load::new(frame, keeps);
+        load.take(&mut shard, parts.first().map_or(&[][..], Vec::as_slice))?;
         for part in parts.iter().skip(1) {
-            load.part(&mut shard, Reader::new(part))?;
+            load.take(&mut shard, part)?;
         }
         load.end_queue(&mut shard);
         load.changes.into_iter().for_each(|(id, change)| shard.change_timetable(id, change));
@@ -232,7 +231,12 @@ impl Shard {
 }
 
 /// Where reading is: items are about what was named before, in this part or an earlier one.
-struct Load<'a> {
+pub(super) struct Load<'a> {
+    has_begun: bool,
+    keeps: &'a dyn Fn(QueueId) -> bool,
+    /// The queues whose entries are only counted.
+    pub(super) skipped: Vec<(QueueId, usize)>,
+    skips: bool,
     same_boot: bool,
     frame: &'a Frame,
     queue: Option<(QueueId, Queue)>,
@@ -245,7 +249,36 @@ struct Load<'a> {
     changes: Vec<(QueueId, Change)>,
 }
 
-impl Load<'_> {
+impl<'a> Load<'a> {
+    pub(super) fn new(frame: &'a Frame, keeps: &'a dyn Fn(QueueId) -> bool) -> Self {
+        Self {
+            has_begun: false,
+            keeps,
+            skipped: Vec::new(),
+            skips: false,
+            same_boot: false,
+            frame,
+            queue: None,
+            offset: 0,
+            seq: 0,
+            finished: 0,
+            buried: 0,
+            newer: Vec::new(),
+            changes: Vec::new(),
+        }
+    }
+
+    pub(super) fn take(&mut self, shard: &mut Shard, part: &[u8]) -> Result<(), BadEvent> {
+        let (mut from, boot) = (Reader::new(part), self.frame.boot);
+        if !std::mem::replace(&mut self.has_begun, true) {
+            if from.byte()? != VERSION {
+                return Err(BadEvent { at: 0, reason: "a snapshot of another version" });
+            }
+            self.same_boot = from.fixed()? == boot && boot != crate::boot::UNKNOWN;
+        }
+        self.part(shard, from)
+    }
+
     fn end_queue(&mut self, shard: &mut Shard) {
         if let Some((id, queue)) = self.queue.take() {
             shard.put(id, queue);
@@ -266,6 +299,8 @@ impl Load<'_> {
                     queue.paused = from.flag()?;
                     queue.next_seq = from.number()?;
                     self.queue = Some((id, queue));
+                    self.skips = !(self.keeps)(id);
+                    self.skipped.extend(self.skips.then_some((id, 0)));
                 }
                 BAND => {
                     let band = band(&mut from)?;
@@ -289,6 +324,10 @@ impl Load<'_> {
                 }
                 LIVE => {
                     let (place, tracked) = self.tracked(&mut from, &mut shard.errors)?;
+                    if let Some((_, count)) = self.skipped.last_mut().filter(|_| self.skips) {
+                        *count += 1;
+                        continue;
+                    }
                     let queue = self.queue(&from)?;
                     if !queue.was_taken(place) || queue.tracked.contains_key(&place) {
                         return Err(from.bad("a message where none can be"));
@@ -298,6 +337,9 @@ impl Load<'_> {
                 RELOCATED => {
                     let place = Place { band: band(&mut from)?, offset: Offset(from.number()?) };
                     let at = Offset(from.number()?);
+                    if self.skips {
+                        continue;
+                    }
                     let queue = self.queue(&from)?;
                     if !queue.tracked.contains_key(&place) || queue.relocated_at(place).is_some() {
                         return Err(from.bad("a copy of no message"));
@@ -335,7 +377,9 @@ impl Load<'_> {
                     }
                     let mut body = Reader::new(bytes);
                     if kind == retention::KIND {
-                        self.queue(&from)?.restore_seen(body)?;
+                        if !self.skips {
+                            self.queue(&from)?.restore_seen(body)?;
+                        }
                         continue;
                     }
                     if !ThrottleEvent::has_kind(kind) {

@@ -211,6 +211,10 @@ impl Ledger {
         Err(Fault::ThrottlesFull(share::spent(format_args!("the {} {what}", bound.1)).into()))
     }
 
+    pub(crate) const fn bytes(&self) -> usize {
+        self.memory.used
+    }
+
     /// Finds the throttles whose tenants have their share of the memory.
     fn share_memory(&mut self) {
         let (bound, mut used) = ((self.memory.used, self.memory.max), BTreeMap::new());

@@ -30,7 +30,12 @@ impl YoungReplay {
         self.end = at.plus(1);
         let Entry::Young(entry) = entry else { return };
         match *entry {
-            YoungEntry::Oldest(oldest) => self.oldest = self.oldest.max(Some(oldest)),
+            YoungEntry::Oldest(oldest) if Some(oldest) <= self.oldest => {}
+            YoungEntry::Oldest(oldest) => {
+                self.oldest = Some(oldest);
+                // These were moved, and would only take memory.
+                self.bands.values_mut().for_each(|slots| slots.retain(|_, slot| slot.at >= oldest));
+            }
             YoungEntry::Publish { queue, band, ref record } => {
                 let new = NewRecord { headers: &record.headers, payload: &record.payload };
                 let slots = self.bands.entry((queue, band)).or_default();

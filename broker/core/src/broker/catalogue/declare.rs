@@ -11,6 +11,7 @@ use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::name::QueueName;
 use crate::owner::Change;
 use crate::share;
+use crate::state::memory::{LOG, QUEUE};
 use std::sync::Arc;
 
 /// Who declares a queue.
@@ -54,6 +55,19 @@ impl Store {
             Some(cluster) => Arc::clone(cluster).claim_all(catalogue, (id, name), &all).await,
             None => Ok(()),
         }
+    }
+
+    /// Refuses a new queue for which there is no memory.
+    fn check_memory(&self, name: &QueueName, is_tenant: bool) -> Result<(), Fault> {
+        let account = &self.registry.memory;
+        let free = account.balance().free_for_queues(false);
+        let may_have_share = is_tenant && share::room(account.limit() / 4, free) < QUEUE + LOG;
+        let used = may_have_share.then(|| self.registry.tenant_memory(name, |state| state.queues));
+        if used.flatten().map_or(free, |used| share::room(used, free)) >= QUEUE + LOG {
+            return Ok(());
+        }
+        let why = "there is no memory for another queue; delete or purge a queue, or raise the memory limit";
+        Err(share::short_of_memory(why.to_owned()).into())
     }
 
     /// Lists a queue that is declared or changed. Its owner is told before anybody can ask for it, and in the order of the catalogue.
@@ -119,6 +133,9 @@ impl Store {
             if !share::fits(1, (catalogue.len(), self.queues_max), own) {
                 return Err(Fault::Invalid(share::spent("broker.queues_max").into()).into());
             }
+        }
+        if let (Declared::Created, Declarer::Client(tenant)) = (declared, by) {
+            self.check_memory(&name, tenant.is_some())?;
         }
         if let Some(cluster) = self.cluster() {
             cluster.check_settings(&settings).await?;

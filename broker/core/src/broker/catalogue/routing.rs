@@ -85,11 +85,17 @@ impl Store {
             }
             _ => {}
         }
+        let memory = (topology.memory(), self.registry.memory.part(8));
+        if adds && memory.0 >= memory.1 {
+            let why = "exchanges, bindings and arguments of queues have their share of the memory; delete some, or raise the memory limit";
+            return Err(Fault::Invalid(why.into()).into());
+        }
         if let Some(prefix) = prefix.filter(|_| adds) {
             let (entries, bytes) = (!matches!(change, Change::Queue(..)), self.cluster.is_some());
             let own = || topology.used_by(prefix, self.registry.tenancy.under(prefix));
             if !share::fits(entries.into(), (topology.entries(), ENTRIES_MAX), || own().0)
                 || !share::fits(bytes.into(), (topology.bytes(), CLUSTER_BYTES_MAX), || own().1)
+                || !share::fits(1, memory, || Topology::memory_of(own()))
             {
                 return Err(
                     Fault::Invalid(share::spent("the exchanges and bindings").into()).into()

@@ -221,7 +221,14 @@ impl Cluster {
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {
-            self.need(inner, reserve::run(Arc::clone(self), Arc::clone(account)));
+            self.need(
+                inner,
+                reserve::run(
+                    Arc::clone(self),
+                    Arc::clone(account),
+                    Arc::clone(&inner.registry.memory),
+                ),
+            );
         }
         for shard in lock(&self.vacant).drain(..) {
             self.need(inner, shards::run(Arc::clone(self), Arc::clone(inner), shard, gate.clone()));

@@ -7,6 +7,7 @@ use crate::api::Feature;
 use crate::logs::SHARDS;
 use crate::reserve::{Account, Claim, Shares};
 use crate::rpc::{Lane, Method, Peer, Responder};
+use crate::share::{MemoryAccount, StateBytes};
 use futures_util::future::join_all;
 use plimsoll_cluster::id::ShardId;
 use std::sync::Arc;
@@ -35,8 +36,9 @@ async fn ask(cluster: &Cluster, peer: Peer) -> Option<(Vec<(u8, Claim)>, Option<
     Reserve::take_reply(&mut reply.ok()?.ok()?).ok()
 }
 
-pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
+pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>, memory: Arc<MemoryAccount>) {
     cluster.wait_for(Feature::SharedReserve).await;
+    let mut reported = StateBytes::default();
     loop {
         let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;
         account.set_peers(
@@ -47,6 +49,14 @@ pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
         for (shard, claim) in claims.filter(|(shard, _)| !cluster.serves(*shard)) {
             account.set_claim(shard, claim);
         }
+        let remote = account
+            .claims()
+            .into_iter()
+            .filter(|(shard, _)| !cluster.serves(*shard) && !planted!("remote_memory_ignored"));
+        let remote =
+            remote.map(|(_, claim)| claim.memory).fold(StateBytes::default(), StateBytes::plus);
+        // The others ask at other moments, so they surely know only what the last round had.
+        memory.note_cluster(remote, std::mem::replace(&mut reported, memory.own_state()));
         sleep(EVERY).await;
     }
 }

@@ -57,6 +57,11 @@ pub(super) fn store(
         }
         runtime.has_groups = true;
     }
+    let account = shard.memory.account();
+    if account.own_state().sum() > account.limit() / 2 {
+        let why = "the backup's queues and messages take over half of this broker's memory; raise its memory limit";
+        return drop(answer.send(Err(Fault::Invalid(why.into()))));
+    }
     let schedules =
         batch.schedules.iter().map(|of| timetable::size(&of.name, &of.schedule.definition) as u64);
     let groups = batch.queue.iter().flat_map(|of| &of.groups).map(|of| of.len() as u64);

@@ -153,8 +153,12 @@ impl Deliveries {
         if state.held_ms(|| shard.time.stamp()) > 0 {
             return Err(NoMessages::Throttled);
         }
-        if state.is_held_up() {
+        // The reserve was made for so many retries, and cannot grow now.
+        if state.is_held_up() && shard.funds.is_any_disk_full() {
             return Err(NoMessages::DelayedCap);
+        }
+        if shard.memory.account().has_too_many_unread() {
+            return Err(NoMessages::NodeInFlightCap);
         }
         // What is in flight here and was not told yet counts too.
         let here = shard.state.in_flight().saturating_sub(shard.reported_in_flight);
@@ -204,7 +208,16 @@ impl Deliveries {
         let share = receivers.filter(|_| is_amqp(ask)).map_or(u64::MAX, |of| {
             of.throughput.share(shard.time.boot_ms(), counts.ready, counts.in_flight, of.waiting())
         });
-        let most = cap.min(node).min(own).min(paid).min(share);
+        let memory = match (shard.room_for_entries(queue, ask.max.max(1)), state.ready_entries()) {
+            // Released clients know no other reasons. `explain` names the memory.
+            (0, 0) if counts.in_flight > state.retrying() + counts.dead => {
+                return Err(NoMessages::NodeInFlightCap);
+            }
+            (0, 0) => return Err(NoMessages::DelayedCap),
+            (0, again) => again,
+            (room, _) => room as u64,
+        };
+        let most = cap.min(node).min(own).min(paid).min(share).min(memory);
         Ok(ask.max.min(usize::try_from(most).unwrap_or(usize::MAX)))
     }
 
@@ -219,6 +232,7 @@ impl Deliveries {
             Ok(max) => max,
             Err(why) => return Plan::Nothing(why),
         };
+        let has_room = shard.room_for_entries(queue, 1) > 0;
         let (Some(state), Some(runtime), Some(own)) =
             (shard.state.queue(queue), shard.queues.get_mut(&queue), self.queues.get(&queue))
         else {
@@ -227,7 +241,11 @@ impl Deliveries {
         // Where reading fails, what there is goes out.
         let reads = runtime.unreadable.is_none();
         let promoting = unread_turns(state).filter(|_| own.receivers.promoting && reads);
-        let (steps, ready) = (state.plan(max), state.counts().ready);
+        let (steps, ready) = if has_room {
+            (state.plan(max), state.counts().ready)
+        } else {
+            (state.plan_entries(max), state.ready_entries())
+        };
         let choice = choose(runtime, own, steps, promoting.unwrap_or(0), &shard.time.stamp());
         let Choice { mut chosen, unread, behind, over, full, .. } = choice;
         let replaced = |one: &Chosen| runtime.held_back.replaced.contains(&one.loaded.place);

@@ -232,6 +232,7 @@ impl Deliveries {
         if let Some(then) = at_once {
             then(Ok(Offset(0)));
         }
+        shard.charge(queue);
         shard.touch(queue);
     }
 
@@ -309,7 +310,7 @@ pub(crate) fn ends_in(
     let state = shard.state.queue(queue)?;
     let at = match why {
         NoMessages::Empty | NoMessages::Delayed => state.next_change()?,
-        NoMessages::DelayedCap => state.next_due()?,
+        NoMessages::DelayedCap => state.next_retry()?,
         NoMessages::InFlightCap | NoMessages::Concurrency => state.next_deadline()?,
         NoMessages::Throttled => {
             return Some(Duration::from_millis(state.held_ms(|| shard.time.stamp())));

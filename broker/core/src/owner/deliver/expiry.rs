@@ -67,7 +67,10 @@ impl Deliveries {
             let one = wanted(state, Seq(0), place);
             (one, cursors.contains(&(place.band, place.offset)))
         });
-        let places: Vec<_> = places.filter(|(one, _)| sources.has(one)).collect();
+        let has_room =
+            !state.settings().dead_letter_expired || shard.room_for_entries(queue, 1) > 0;
+        let places = places.filter(|(one, is_cursor)| sources.has(one) && (has_room || !is_cursor));
+        let places: Vec<_> = places.collect();
         if places.is_empty() {
             return false;
         }
@@ -119,6 +122,7 @@ impl Deliveries {
             let next_seq = shard.next_seq(queue);
             let (at_ms, reason) = (shard.time.wall_ms(), DeadReason::Expired);
             shard.event(Event::Removed { queue, at_ms, reason, keep, next_seq, items }, None);
+            shard.charge(queue);
             shard.touch(queue);
         }
     }
@@ -128,7 +132,7 @@ impl Deliveries {
         &mut self,
         shard: &mut Shard<impl Sink>,
         queue: QueueId,
-        swept: Swept,
+        mut swept: Swept,
     ) -> FollowUp {
         let Some(own) = self.queues.get_mut(&queue) else { return FollowUp::Nothing };
         own.sweeping = false;
@@ -137,6 +141,7 @@ impl Deliveries {
             return FollowUp::Nothing;
         }
         shard.add_excerpts(swept.excerpts);
+        shard.fit_expired(queue, &mut swept.over);
         self.remove_expired(shard, queue, swept.over);
         // One may stand first only now.
         if let Some(mut state) = shard.state.queue_mut(queue) {

@@ -48,12 +48,12 @@ pub(super) fn complete_first(
         let _ = answer.send(Err(shard.no_queue(queue)));
         return early;
     };
-    let bytes = items.iter().map(|of| of.bytes as usize).sum();
+    let bytes = items.iter().map(|item| u64::from(item.bytes)).sum();
     let all = Vec::from_iter(items.iter().map(|of| (of.id, wanted(state, of.id.seq, of.id.place))));
     let (shared, tenant) = (Arc::clone(&shard.shared), shard.shared.tenant(queue));
     let reading = async move {
         let memory = timeout(MEMORY_WAIT, shared.large.for_deliveries.take(&tenant, bytes)).await;
-        let memory = memory.map_err(|_| Unread::NoMemory)?;
+        let memory = Arc::new(memory.map_err(|_| Unread::NoMemory)?);
         let thread = Arc::clone(&shared.blocking).acquire_owned().await;
         on_other_thread(move || {
             let _thread = thread;

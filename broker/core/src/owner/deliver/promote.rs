@@ -77,7 +77,7 @@ impl Deliveries {
                 looks.push((*band, keys.next.max(range.cursor())));
             }
         }
-        if !places.is_empty() || !looks.is_empty() {
+        if (!places.is_empty() || !looks.is_empty()) && shard.room_for_entries(queue, 1) > 0 {
             self.read_promoted(shard, queue, places, looks);
         }
     }

@@ -5,8 +5,7 @@ use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
 use crate::owner::shard::{
-    AHEAD_BYTES, IN_ORDER_MESSAGES, Loaded, Read, ReadDone, Shard, Wanted, read_places, read_range,
-    wanted,
+    Loaded, Read, ReadDone, Shard, Wanted, ahead_messages, read_range, read_up_to, wanted,
 };
 use crate::state::Next;
 use plimsoll::Offset;
@@ -38,7 +37,7 @@ impl Deliveries {
         }
         own.receivers.reads_redeliveries = true;
         let fallback = Read::Again(places.clone());
-        let work = shard.block(move || read_places(&sources, places));
+        let work = shard.block(move || read_up_to(&sources, &places));
         shard.spawn(async move { read_or_nothing(work.await, queue, fallback) });
     }
 
@@ -107,7 +106,7 @@ impl Deliveries {
         if band.turn() != Turn::Arrival {
             return;
         }
-        let now = shard.time.elapsed();
+        let (now, bytes) = (shard.time.elapsed(), shard.ahead_bytes());
         let Some(cursor) = shard.state.queue(queue).map(|state| state.cursor(band)) else {
             return;
         };
@@ -123,9 +122,9 @@ impl Deliveries {
         for (place, seq, content) in messages {
             let next = lane.ahead.next.filter(|_| !lane.ahead.messages.is_empty());
             let expected: Offset = next.map_or(cursor, |next| next.max(cursor));
-            if lane.ahead.is_full()
+            if lane.ahead.is_full(bytes)
                 || place.offset != expected
-                || content.payload.len() > AHEAD_BYTES
+                || content.payload.len() > bytes
             {
                 return;
             }
@@ -160,8 +159,9 @@ pub(super) fn read_ahead(shard: &mut Shard<impl Sink>, queue: QueueId, band: Ban
         return;
     }
     let Some(cursor) = shard.state.queue(queue).map(|state| state.cursor(band)) else { return };
+    let bytes = shard.ahead_bytes();
     let Some(lane) = shard.lane(queue, band) else { return };
-    if lane.ahead.loading || lane.ahead.is_full() {
+    if lane.ahead.loading || lane.ahead.is_full(bytes) {
         return;
     }
     let Some(log) = lane.open().cloned() else { return };
@@ -169,7 +169,7 @@ pub(super) fn read_ahead(shard: &mut Shard<impl Sink>, queue: QueueId, band: Ban
     lane.ahead.loading = true;
     let work = shard.block(move || {
         let _ = planted!("slow_read");
-        read_range(queue, &log, band, from, IN_ORDER_MESSAGES)
+        read_range(queue, &log, band, from, (ahead_messages(bytes), bytes))
     });
     shard.spawn(async move {
         read_or_nothing(work.await, queue, Read::Ahead { band, from, next: from })
@@ -179,8 +179,9 @@ pub(super) fn read_ahead(shard: &mut Shard<impl Sink>, queue: QueueId, band: Ban
 /// Reads more of a backlog before receivers have to wait for it.
 pub(super) fn read_on(shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) {
     let end = shard.state.queue(queue).and_then(|of| Some(of.band(band)?.end()));
+    let bytes = shard.ahead_bytes();
     let Some(lane) = shard.lane(queue, band) else { return };
-    if lane.ahead.is_half_empty() && lane.ahead.next.is_some() && lane.ahead.next < end {
+    if lane.ahead.is_half_empty(bytes) && lane.ahead.next.is_some() && lane.ahead.next < end {
         read_ahead(shard, queue, band);
     }
 }

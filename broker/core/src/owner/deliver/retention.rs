@@ -149,6 +149,7 @@ impl Deliveries {
         };
         // A message may have been delivered and given back during the read.
         over.retain(|(_, place, _)| state.is_as_published(*place));
+        shard.fit_expired(queue, &mut over);
         if over.is_empty() {
             self.apply_retention(shard);
             return FollowUp::Nothing;

@@ -2,6 +2,7 @@
 //! by which a load notices missing files.
 
 mod high_water;
+mod memory;
 mod open;
 mod recover;
 
@@ -39,7 +40,7 @@ pub(super) struct Loader {
 impl Loader {
     /// Also gives the shard's store, and what its logs hold.
     pub(super) fn new(loaded: LoadedShard) -> (Self, Store, Contents) {
-        let LoadedShard { contents, high_water } = loaded;
+        let LoadedShard { contents, high_water, .. } = loaded;
         let store = high_water.files.store.clone();
         (Self { high_water, reload_at: Duration::ZERO }, store, contents)
     }

@@ -128,7 +128,7 @@ impl Loader {
         let events = shard.journal.log().clone();
         let work = shard.block(move || {
             let log = LaneLog::new(band, files.open_band(queue, band)?, unmoved, events);
-            let waiting = find_waiting(&log, band, cursor, &time)?;
+            let waiting = find_waiting(&log, band, cursor, &time, None)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();
             let from = keys_since(&log.own, &time, window_ms, || false).max(known);

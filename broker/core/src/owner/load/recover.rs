@@ -2,11 +2,12 @@
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
 use super::high_water::HighWaterMarks;
+use super::memory::Needed;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Tagged};
-use crate::event::{Entry, Place, YoungEntry};
+use crate::event::{BadEvent, Entry, Place, YoungEntry};
 use crate::logs::ends::{self, Extent};
 use crate::logs::{Log, NotWhole, Store};
 use crate::message::{self, Life, Reference};
@@ -15,6 +16,7 @@ use crate::owner::shard::{
     Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Sources,
     Unmoved, confirmed_bytes, message_of, unwrap_relocated,
 };
+use crate::state::memory::{Forecast, LOG, QUEUE, of_backlog};
 use crate::state::{self, Frame, Queue, Replay, Waiting};
 use crate::tree::CollectTree;
 use crate::young::YoungReplay;
@@ -43,6 +45,8 @@ pub(crate) enum LoadError {
     Write { log: LogName, error: Box<PublishError> },
     #[error("{0}")]
     Said(String),
+    #[error("{0}")]
+    Memory(Arc<Needed>),
 }
 
 impl LoadError {
@@ -56,6 +60,8 @@ impl LoadError {
 pub(crate) struct LoadedShard {
     pub(super) contents: Contents,
     pub(super) high_water: HighWaterMarks,
+    /// Until its owner is charged.
+    _needed: Needed,
 }
 
 impl LoadedShard {
@@ -129,9 +135,20 @@ pub(crate) fn load(
     }
     let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
     dedup.tenancy = Arc::clone(&high_water.files.tenancy);
+    dedup.charge_to(&high_water.files.memory);
     listed.iter().for_each(|(meta, _)| dedup.configure(meta.id, &meta.settings));
-    let (mut state, mut young, Snapshots { whole: snapshot_at, unfinished }) =
-        replay(&events, &listed, time, &mut dedup)?;
+    let (mut young, Snapshots { whole, unfinished }) = scan(&events, time, &mut dedup)?;
+    let (snapshot_at, from) = (whole.unwrap_or_default(), whole.unwrap_or(events.head()));
+    let (mut needed, entries) =
+        (Needed::new(&high_water.files.memory), forecast(&events, from, &ids, time)?);
+    let logs = present.iter().filter(|(id, _)| ids.contains(id)).count();
+    needed.add(entries + QUEUE * ids.len() as u64 + LOG * logs as u64);
+    if !needed.fits() {
+        return Err(LoadError::Memory(needed.into()));
+    }
+    let mut state = replay(&events, from, &listed, time)?;
+    needed.release(entries.saturating_sub(state.entry_memory()));
+    let mut lacks_memory = false;
     let (Files { fs, dir, .. }, name) = (&high_water.files, events.name().as_str());
     if let Some(why) =
         young.missing_from().and_then(|from| ends::no_young(&**fs, &dir.join("logs"), name, from))
@@ -179,6 +196,15 @@ pub(crate) fn load(
             ));
             unmoved.add((id, band), &young);
             let log = own.map(|own| LaneLog::new(band, own, young.clone(), events.clone()));
+            let backlog = log
+                .as_ref()
+                .map_or(0, |log| log.durable().0.saturating_sub(taken_to.max(log.head()).0));
+            needed.add(of_backlog(&runtime.meta.settings, band).saturating_mul(backlog));
+            // The other queues are still counted, for the error's amount.
+            lacks_memory |= !needed.fits();
+            if lacks_memory {
+                continue;
+            }
             let read = |log: LaneLog| {
                 let now = time.stamp();
                 let saved_to =
@@ -196,7 +222,7 @@ pub(crate) fn load(
                     },
                 )?;
                 dedup.lacks_some |= !has_all;
-                Ok((find_waiting(&log, band, from, time)?, last_head(&log)?, log))
+                Ok((find_waiting(&log, band, from, time, state.queue(id))?, last_head(&log)?, log))
             };
             let (found, last, log) = match log.and_then(read) {
                 Ok(opened) => opened,
@@ -240,6 +266,9 @@ pub(crate) fn load(
         next_seq.insert(id, next);
         queues.insert(id, runtime);
     }
+    if lacks_memory {
+        return Err(LoadError::Memory(needed.into()));
+    }
     state.trim_buried(|all| dedup.sharers(all));
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
     let contents = Contents {
@@ -259,7 +288,7 @@ pub(crate) fn load(
         unmoved,
         snapshot_at,
     };
-    Ok(LoadedShard { contents, high_water })
+    Ok(LoadedShard { contents, high_water, _needed: needed })
 }
 
 /// Finds what waits in a band for its time, and until when in boot time. Blocks.
@@ -271,6 +300,7 @@ pub(super) fn find_waiting(
     band: Band,
     from: Offset,
     time: &Time,
+    known: Option<&Queue>,
 ) -> Result<Vec<Waiting>, LoadError> {
     let (mut found, now) = (Vec::new(), time.stamp());
     if band.turn() != Turn::Due {
@@ -282,12 +312,13 @@ pub(super) fn find_waiting(
         let len = Reference::of(headers, payload).map_or(payload.len(), |parts| parts.bytes());
         let bytes = message::decode_size(headers, len).unwrap_or(0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Waiting::new(offset, now.boot_ms.saturating_add(left_ms), bytes)
+        let is_gone = known.is_some_and(|queue| queue.was_taken(Place { band, offset }));
+        (!is_gone).then(|| Waiting::new(offset, now.boot_ms.saturating_add(left_ms), bytes))
     };
     let read = |error| LoadError::Read { log: log.name().clone(), error };
     let mut reader = log.read_past_gap(from.max(log.head())).map_err(read)?;
     while let Some(one) = reader.next_with(wait).map_err(read)? {
-        found.push(one);
+        found.extend(one);
     }
     Ok(found)
 }
@@ -369,6 +400,7 @@ pub(crate) struct Files {
     /// The shards that may start without events though their queues have messages.
     pub(crate) given_up: BTreeSet<u8>,
     pub(crate) tenancy: Arc<crate::share::Tenancy>,
+    pub(crate) memory: Arc<crate::share::MemoryAccount>,
 }
 
 impl Files {
@@ -401,7 +433,7 @@ impl Files {
 /// Where snapshots begin in an event log.
 #[derive(Default)]
 struct Snapshots {
-    whole: Offset,
+    whole: Option<Offset>,
     /// The log ends with its parts.
     unfinished: Option<Offset>,
 }
@@ -424,51 +456,92 @@ fn drop_unfinished(events: &Log, from: Offset) -> Result<(), LoadError> {
     Ok(())
 }
 
-/// The state after the last whole snapshot and all events since it began, the unmoved messages, and where snapshots begin. The
-/// keys of the messages go to `dedup`.
-fn replay(
+/// Gives each entry of an event log from an offset on to `take`.
+fn read_entries(
     events: &Log,
-    listed: &[Catalogued],
-    time: &Time,
-    dedup: &mut DedupIndex,
-) -> Result<(state::Shard, YoungReplay, Snapshots), LoadError> {
-    let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
-    let now = time.stamp();
-    let (mut replay, mut young) =
-        (Replay::new(catalogue, Frame::from(now)), YoungReplay::default());
+    from: Offset,
+    take: &mut dyn FnMut(Offset, Entry) -> Result<(), BadEvent>,
+) -> Result<(), LoadError> {
     let read = |error| LoadError::Read { log: events.name().clone(), error };
-    let mut reader = events.read_from(events.head()).map_err(read)?;
-    let (mut begun, mut snapshots) = (Offset::ZERO, Snapshots::default());
+    let mut reader = events.read_from(from).map_err(read)?;
     while let Some(record) = reader.next().map_err(read)? {
-        let taken = Entry::decode(&record.payload).and_then(|entry| {
-            young.take(record.offset, &entry);
-            match entry {
-                Entry::SnapshotBegin { .. } => {
-                    begun = record.offset;
-                    snapshots.unfinished.get_or_insert(begun);
-                }
-                Entry::SnapshotPart(_) => {}
-                _ if replay.is_completed_by(&entry) => {
-                    snapshots = Snapshots { whole: begun, unfinished: None }
-                }
-                _ => snapshots.unfinished = None,
-            }
-            if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
-                let place = Place { band: *band, offset: record.offset };
-                let new = NewRecord { headers: &record.headers, payload: &record.payload };
-                if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
-                    dedup.restore_tagged(*queue, key, entry, record.millis, &now);
-                }
-            }
-            replay.take(entry)
-        });
+        let taken = Entry::decode(&record.payload).and_then(|entry| take(record.offset, entry));
         taken.map_err(|error| LoadError::Record {
             log: events.name().clone(),
             offset: record.offset,
             why: error.to_string(),
         })?;
     }
-    if events.head() > Offset(0) && !replay.restored() {
+    Ok(())
+}
+
+/// The memory that [`replay`] will take for entries.
+fn forecast(
+    events: &Log,
+    from: Offset,
+    queues: &HashSet<QueueId>,
+    time: &Time,
+) -> Result<u64, LoadError> {
+    let (frame, exists) = (Frame::from(time.stamp()), |id| queues.contains(&id));
+    let mut forecast = Forecast::new(&frame, &exists);
+    read_entries(events, from, &mut |_, entry| {
+        forecast.take(&entry);
+        Ok(())
+    })?;
+    Ok(forecast.bytes())
+}
+
+/// The state after the last whole snapshot, which begins at `from`, and all later events. Earlier states may have been much larger.
+fn replay(
+    events: &Log,
+    from: Offset,
+    listed: &[Catalogued],
+    time: &Time,
+) -> Result<state::Shard, LoadError> {
+    let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
+    let mut replay = Replay::new(catalogue, Frame::from(time.stamp()));
+    read_entries(events, from, &mut |_, entry| replay.take(entry))?;
+    Ok(replay.finish())
+}
+
+/// The unmoved messages, and where snapshots begin. The keys of the messages go to `dedup`.
+fn scan(
+    events: &Log,
+    time: &Time,
+    dedup: &mut DedupIndex,
+) -> Result<(YoungReplay, Snapshots), LoadError> {
+    let (now, mut young, mut snapshots) =
+        (time.stamp(), YoungReplay::default(), Snapshots::default());
+    let (mut begun, mut found) = (None, 0);
+    read_entries(events, events.head(), &mut |offset, entry| {
+        young.take(offset, &entry);
+        match entry {
+            Entry::SnapshotBegin { parts } => {
+                (begun, found) = (Some((offset, parts)), 0);
+                snapshots.unfinished.get_or_insert(offset);
+            }
+            Entry::SnapshotPart(_) => found += 1,
+            Entry::SnapshotEnd { parts } => {
+                let whole = begun
+                    .take()
+                    .filter(|(_, wanted)| *wanted == parts && found == u64::from(parts));
+                snapshots = Snapshots {
+                    whole: whole.map(|(at, _)| at).or(snapshots.whole),
+                    unfinished: None,
+                };
+            }
+            _ => snapshots.unfinished = None,
+        }
+        if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
+            let place = Place { band: *band, offset: record.offset };
+            let new = NewRecord { headers: &record.headers, payload: &record.payload };
+            if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
+                dedup.restore_tagged(*queue, key, entry, record.millis, &now);
+            }
+        }
+        Ok(())
+    })?;
+    if events.head() > Offset(0) && snapshots.whole.is_none() {
         // Without it leases and finished messages of the part that is gone would be taken for neither.
         return Err(LoadError::Said(format!(
             "{} begins at {} without a whole snapshot: bring back the segments before it",
@@ -476,7 +549,7 @@ fn replay(
             events.head()
         )));
     }
-    Ok((replay.finish(), young, snapshots))
+    Ok((young, snapshots))
 }
 
 /// Fails if another replica may have what this one cannot read. Without it, a retried publish would be stored twice, or a message's

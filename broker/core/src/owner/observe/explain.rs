@@ -9,8 +9,10 @@ use crate::audit::counted;
 use crate::logs::Log;
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{self, Deliveries};
+use crate::owner::publish::NO_MEMORY;
 use crate::owner::publish::{Publishes, Stop};
 use crate::owner::shard::Shard;
+use crate::state::memory::ENTRY;
 use plimsoll::WriteClass;
 use plimsoll::permit::Decision;
 use std::time::Duration;
@@ -143,6 +145,9 @@ fn explained(
     if let Some(why) = runtime.unwritable() {
         explained.publish.push(Waits { reason: "storage", detail: why, ends_in: None });
     }
+    if shard.room_for_state(queue, ENTRY, false) < ENTRY {
+        explained.publish.push(Waits::new("memory", NO_MEMORY.to_owned()));
+    }
     explained.publish.extend(shard.refused_schedules.get(&queue).cloned());
     let ask =
         Receive { max: 1, wait: Duration::ZERO, lease: None, consumer: None, concurrency: None };
@@ -166,6 +171,12 @@ fn explained(
         Some(_) if unknown => {}
         Some(NoMessages::Storage) if is_told => {}
         Some(NoMessages::Throttled) if state.held_ms(|| shard.time.stamp()) == 0 => {}
+        Some(why @ (NoMessages::DelayedCap | NoMessages::NodeInFlightCap))
+            if let Some(detail) = lack_of_memory(shard, queue) =>
+        {
+            let ends_in = deliver::ends_in(shard, queue, why);
+            explained.receive.push(Waits { reason: why.name(), detail, ends_in });
+        }
         Some(why) => explained.receive.push(Waits {
             reason: why.name(),
             detail: sentence(why, &counts, settings.max_in_flight),
@@ -189,6 +200,22 @@ fn explained(
         explained.also.push(Waits::new("settings", contradictions.join("; ")));
     }
     Some(explained)
+}
+
+/// What takes the memory that a delivery would need.
+fn lack_of_memory(shard: &Shard<impl Sink>, queue: QueueId) -> Option<String> {
+    if shard.memory.account().has_too_many_unread() {
+        return Some(
+            "memory is short, and consumers have not read the messages that were sent to them"
+                .to_owned(),
+        );
+    }
+    let state = shard.state.queue(queue).filter(|_| shard.room_for_entries(queue, 1) == 0)?;
+    let (Counts { in_flight, dead, .. }, retries) = (state.counts(), state.retrying());
+    Some(format!(
+        "the queue has its share of the memory, with {in_flight} messages in flight, {retries} retries and {dead} dead messages; \
+         new messages wait until some of those are finished or purged, or the memory limit is raised"
+    ))
 }
 
 /// Why ready messages stay, although a receive would get one.
@@ -227,7 +254,7 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
             format!("no message is ready; {} wait for their time", counts.delayed)
         }
         NoMessages::DelayedCap => {
-            format!("{} were given back and wait for their time, as many as may", counts.delayed)
+            "the disk is full, and as many messages wait for their retry as its reserve was made for".to_owned()
         }
         NoMessages::Throttled => "a consumer has put the queue on hold".to_owned(),
         NoMessages::Ordered => {

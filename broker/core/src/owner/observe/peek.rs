@@ -4,6 +4,7 @@ use super::Sink;
 use crate::api::{Fault, QueueId, RECEIVE_BYTES_MAX, StoredMessage};
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::Deliveries;
+use crate::owner::shard::AHEAD_BYTES;
 use crate::owner::shard::{
     AHEAD_MESSAGES, Loaded, ReadDone, Runtime, Shard, read_places, read_range, wanted,
 };
@@ -41,9 +42,9 @@ pub(crate) fn peek(
         for (step, wanted) in steps {
             let read = match step {
                 Next::Again(_) => wanted.map(|one| read_places(&sources, vec![one])),
-                Next::Fresh { band, from, .. } => {
-                    sources.log(band).map(|log| read_range(queue, log, band, from, AHEAD_MESSAGES))
-                }
+                Next::Fresh { band, from, .. } => sources
+                    .log(band)
+                    .map(|log| read_range(queue, log, band, from, (AHEAD_MESSAGES, AHEAD_BYTES))),
             };
             let Some(ReadDone { found, error, .. }) = read else { continue };
             let shown = |one: &Loaded| !one.is_over(&now) && step.holds(one.place);

@@ -17,16 +17,18 @@ impl Observer {
             shard.state.in_flight(),
         );
         let mut second = None;
-        for queue in &shard.touched {
+        while let Some(queue) = shard.touched.pop_first() {
+            shard.charge(queue);
             if let (Some(state), Some(runtime)) =
-                (shard.state.queue(*queue), shard.queues.get(queue))
+                (shard.state.queue(queue), shard.queues.get(&queue))
             {
                 let second = *second.get_or_insert_with(|| shard.time.elapsed().as_secs());
-                shard.shared.registry.report(*queue, state, runtime.totals, second);
+                shard.shared.registry.report(queue, state, runtime, second);
             }
-            publishes.report_eased(shard, *queue);
+            publishes.report_eased(shard, queue);
+            shard.dirty.insert(queue);
         }
-        shard.dirty.extend(std::iter::from_fn(|| shard.touched.pop_first()));
+        shard.charge_own();
         shard.state.trim_buried(|all| shard.dedup.sharers(all));
         let dedup = shard.dedup.bytes() as u64;
         report_share(&shard.shared.dedup_bytes, &mut self.dedup_bytes, dedup);

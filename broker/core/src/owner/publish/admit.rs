@@ -219,6 +219,9 @@ impl Publishes {
                 shard.stats.queue_full += 1;
                 return job.refuse(&full_fault(shard, queue, stop));
             }
+            if let Err(fault) = super::memory::admit(shard, &job, &mut picks) {
+                return job.refuse(&fault);
+            }
             let uses_job_room =
                 job.is_follow_up && follow_ups::choose_class(shard, &mut job, &mut picks);
             let lanes = match admitted(shard, &mut job, &mut picks) {

@@ -9,6 +9,7 @@ mod groups;
 mod idempotency;
 mod job;
 mod large;
+mod memory;
 mod overflow;
 mod prefix_bytes;
 mod publishing;
@@ -23,6 +24,7 @@ mod write_path;
 pub(super) use admit::full_fault;
 pub(super) use capacity::Stop;
 pub(super) use idempotency::knows_keys;
+pub(super) use memory::NO_MEMORY;
 
 use super::deliver::{self, Deliveries, FollowUp};
 use super::shard::{Mode, Runtime, Shard};

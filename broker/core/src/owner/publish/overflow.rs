@@ -277,9 +277,7 @@ fn is_paused(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
 fn drop_ready(shard: &mut Shard<impl Sink>, queue: QueueId, items: Vec<DeliveredItem>) {
     let next_seq = shard.next_seq(queue);
     let at_ms = shard.time.wall_ms();
-    let meta = shard.queues.get(&queue).map(|runtime| &runtime.meta);
-    let keep = meta
-        .is_some_and(|of| of.settings.dead_letter_queue.is_some() || of.extra.dead_letter_dropped);
+    let keep = shard.queues.get(&queue).is_some_and(|runtime| runtime.keeps_dropped());
     let (reason, count) = (DeadReason::Dropped, items.len() as u64);
     shard.count(queue, |totals| {
         totals.dropped += count;

@@ -8,7 +8,7 @@ use crate::owner::shard::Shard;
 use crate::share::StoredBytes;
 
 /// It only changes its queue. If that were refused, dead messages could not leave theirs.
-fn is_moving(message: &NewMessage) -> bool {
+pub(super) fn is_moving(message: &NewMessage) -> bool {
     message.dead_letter.is_some()
         || message.moved_from.is_some_and(|(from, _)| from != crate::timetable::ORIGIN)
 }

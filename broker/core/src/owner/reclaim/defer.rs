@@ -75,6 +75,7 @@ impl Reclaimer {
         let at = shard.time.stamp();
         shard.event(Event::PutOff { queue, at, next_seq, items }, None);
         shard.dirty.insert(queue);
+        shard.touched.insert(queue);
         if deliveries.is_scheduled(queue) {
             // Those without a delay must be ready before later ones of their keys pass them.
             let next = deliver::wake(shard, queue, DEFER_MAX);

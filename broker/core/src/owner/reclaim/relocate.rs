@@ -141,6 +141,13 @@ fn can_copy<'a>(shard: &Shard<impl Sink>, items: impl Iterator<Item = &'a Kept>)
     shard.funds.balance.allows(Class::Copy, bytes, shard.side_log.room())
 }
 
+/// Half of the queue's room stays for its publishes.
+fn can_defer(shard: &Shard<impl Sink>, queue: QueueId, count: usize) -> bool {
+    let bytes = shard.queues.get(&queue).map_or(0, |runtime| runtime.memory.queues)
+        + 2 * crate::state::memory::ENTRY * count as u64;
+    shard.room_for_state(queue, bytes, false) == bytes
+}
+
 /// As many as one turn copies.
 fn turn(kept: impl Iterator<Item = Kept>, count: usize) -> Vec<Kept> {
     let mut bytes = 0;
@@ -201,13 +208,16 @@ impl Reclaimer {
             if count > 0 {
                 let (items, log) = (turn(records(), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
-                let waiting: Vec<_> = waiting.map(|one| one.at).take(DEFER_MAX).collect();
+                let waiting: Vec<_> = waiting
+                    .map(|one| one.at)
+                    .take(DEFER_MAX.min(shard.memory.account().part(1 << 16)))
+                    .collect();
                 if !can_copy(shard, items.iter()) {
                     continue;
                 } else if waiting.is_empty() {
                     let items = items.into_iter().map(|one| (queue, one));
                     self.copy_to_side_log(shard, log, items.collect(), false);
-                } else if count > DEFER_MAX && pressure.memory.level > Level::Ok {
+                } else if !can_defer(shard, queue, waiting.len()) {
                     // Each would get an entry in memory.
                     continue;
                 } else {
@@ -291,6 +301,7 @@ impl Reclaimer {
                 shard.event(event, None);
             }
             shard.dirty.insert(queue);
+            shard.touched.insert(queue);
         }
     }
 

@@ -55,6 +55,7 @@ fn limits(shard: &Shard<impl Sink>) -> (u64, u64) {
 async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
     let least = encode(&mut shard.state, shard.funds.needs.now, Detail::Least, u64::MAX).await?;
     shard.measured(size(&least));
+    shard.state.texts_max = Some(shard.memory.texts_max());
     let mut chosen = None;
     for detail in [Detail::All, Detail::Times] {
         let (_, limit) = limits(shard);
@@ -160,7 +161,9 @@ impl Reclaimer {
         let moved = shard.unmoved.is_used() && frees && written >= last_bytes * SNAPSHOT_TIMES;
         self.snapshot.is_due = match shard.funds.is_any_disk_full() {
             true => frees && self.is_due_on_full_disk(shard),
-            false => long || many || moved || shard.funds.is_reduced,
+            false => {
+                long || many || moved || shard.funds.is_reduced || shard.memory.wants_snapshot()
+            }
         };
         if !self.snapshot.is_due {
             self.snapshot.waiting = None;
@@ -255,6 +258,7 @@ impl Reclaimer {
 
     fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts) {
         shard.stats.snapshots += 1;
+        shard.memory.note_snapshot();
         self.snapshot.running = true;
         (self.snapshot.last_bytes, self.snapshot.last_least) =
             (size(&parts), shard.funds.needs.now);

@@ -4,7 +4,7 @@ use super::logs::no_space;
 use super::{Shared, VolumeSize};
 use crate::api::{Fault, NewMessage, PAYLOAD_CEILING};
 use crate::message::long_envelope;
-use crate::share::{Pool, Taken, Tenant};
+use crate::share::{MemoryAccount, Oversize, Pool, Use};
 use plimsoll::Node;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,41 +24,23 @@ pub(crate) struct LargeMessages {
     /// The largest payload that is stored in its message's record.
     inline_max: usize,
     pub(super) volume: VolumeSize,
-    pub(crate) for_deliveries: Memory,
+    /// Memory for payloads that were read.
+    pub(crate) for_deliveries: Arc<Pool>,
     /// For showing and moving them.
-    pub(crate) for_others: Memory,
+    pub(crate) for_others: Arc<Pool>,
     /// Until when small messages are expected, in milliseconds since boot.
     small_until: AtomicU64,
 }
 
-/// Memory for payloads that were read. One always fits.
-#[derive(Debug)]
-pub(crate) struct Memory {
-    pool: Arc<Pool>,
-    total: usize,
-}
-
-impl Memory {
-    fn new(total: usize) -> Self {
-        Self { pool: Pool::exact(total as u64), total }
-    }
-
-    pub(crate) async fn take(&self, tenant: &Tenant, bytes: usize) -> Arc<Taken> {
-        self.pool.take(tenant, bytes.min(self.total) as u64).await.into()
-    }
-
-    pub(crate) fn try_take(&self, tenant: &Tenant, bytes: usize) -> Option<Arc<Taken>> {
-        self.pool.try_take(tenant, bytes.min(self.total) as u64).map(Arc::new)
-    }
-}
-
 impl LargeMessages {
-    pub(crate) fn new(inline_max: usize, volume: VolumeSize, memory: usize) -> Self {
+    pub(crate) fn new(inline_max: usize, volume: VolumeSize, memory: &Arc<MemoryAccount>) -> Self {
+        let pool =
+            |parts: u64| memory.pool(Use::Deliveries, memory.limit() / parts, Oversize::Admitted);
         Self {
             inline_max: inline_max.max(NEVER_LARGE),
             volume,
-            for_deliveries: Memory::new(memory / 8),
-            for_others: Memory::new(memory / 16),
+            for_deliveries: pool(8),
+            for_others: pool(16),
             small_until: AtomicU64::new(0),
         }
     }

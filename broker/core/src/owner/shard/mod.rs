@@ -11,6 +11,7 @@ mod journal;
 mod lane_log;
 mod large;
 mod logs;
+mod memory;
 mod parts;
 mod progress;
 mod queue;
@@ -32,6 +33,7 @@ pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_b
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{
     AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Lane, LaneState, Loaded, Runtime,
+    ahead_messages,
 };
 pub(super) use read::{
     Completer, KEYS_SEEN, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places,
@@ -113,6 +115,7 @@ pub(super) struct Shard<D> {
     pub(super) next_seq: ByQueue<Seq>,
     pub(super) journal: Journal,
     pub(super) funds: reserve::Funds,
+    pub(super) memory: memory::Charges,
     pub(super) dedup: DedupIndex,
     pub(super) dedup_log: Log,
     pub(super) side_log: Log,
@@ -165,6 +168,7 @@ impl<D: Sink> Shard<D> {
         } = found;
         Self {
             time: shared.time.clone(),
+            memory: memory::Charges::new(&shared.registry.memory),
             results: Replicated::new(&shared.outcomes, layout.shard, &store, &shared.account),
             traces: Replicated::new(&shared.traces, layout.shard, &store, &shared.account),
             excerpts: BTreeMap::new(),
@@ -224,6 +228,7 @@ impl<D: Sink> Shard<D> {
         self.journal.drop_pending("the shard was loaded again");
         self.journal = Journal::new(events, snapshot_at);
         self.funds = reserve::Funds::default();
+        self.memory = memory::Charges::new(&self.shared.registry.memory);
         self.forget_notices();
         // An append heals the log. Until then it may hold messages that it does not show.
         if std::mem::replace(&mut self.unmoved, unmoved).is_used()
@@ -260,7 +265,11 @@ impl<D: Sink> Shard<D> {
         self.next_seq.remove(&queue);
         self.watched.remove(&queue);
         self.touched.remove(&queue);
-        (messages, self.queues.remove(&queue))
+        let runtime = self.queues.remove(&queue);
+        if let Some(runtime) = &runtime {
+            self.memory.replace(runtime.memory, Default::default());
+        }
+        (messages, runtime)
     }
 
     /// The loop polls `work` from its next turn on, and hands the result to its part.

@@ -1,7 +1,7 @@
 //! The node's memory for the progress of running jobs.
 
 use crate::api::is_valid_progress;
-use crate::share::{Pool, Taken, Tenant};
+use crate::share::{MemoryAccount, Oversize, Pool, Taken, Tenant, Use};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -17,11 +17,16 @@ pub(crate) struct ProgressMemory {
 
 impl Default for ProgressMemory {
     fn default() -> Self {
-        Self { pool: Pool::new(BYTES_MAX), dropped: 0.into() }
+        Self::new(&Arc::default())
     }
 }
 
 impl ProgressMemory {
+    pub(super) fn new(account: &Arc<MemoryAccount>) -> Self {
+        let total = BYTES_MAX.min(account.limit() / 32);
+        Self { pool: account.pool(Use::Workers, total, Oversize::Capped), dropped: 0.into() }
+    }
+
     /// None if the value is dropped.
     pub(crate) fn take(&self, tenant: &Tenant, json: &str) -> Option<Taken> {
         let take = || self.pool.try_take(tenant, ENTRY + json.len() as u64);

@@ -22,6 +22,11 @@ pub(crate) const IN_ORDER_MESSAGES: usize = 512;
 /// See [`AHEAD_MESSAGES`].
 pub(crate) const AHEAD_BYTES: usize = 1 << 20;
 
+/// How many messages are read ahead with so many bytes. Even an empty one takes memory.
+pub(crate) fn ahead_messages(bytes: usize) -> usize {
+    IN_ORDER_MESSAGES.min(bytes / 256)
+}
+
 /// A message that was read.
 #[derive(Clone, Debug)]
 pub(crate) struct Loaded {
@@ -88,12 +93,12 @@ impl Ahead {
         Some(loaded)
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.messages.len() >= IN_ORDER_MESSAGES || self.bytes >= AHEAD_BYTES
+    pub(crate) fn is_full(&self, bytes: usize) -> bool {
+        self.messages.len() >= ahead_messages(bytes) || self.bytes >= bytes
     }
 
-    pub(crate) fn is_half_empty(&self) -> bool {
-        self.messages.len() <= IN_ORDER_MESSAGES / 2 && self.bytes <= AHEAD_BYTES / 2
+    pub(crate) fn is_half_empty(&self, bytes: usize) -> bool {
+        self.messages.len() <= ahead_messages(bytes) / 2 && self.bytes <= bytes / 2
     }
 
     /// Drops what is before the cursor, after a purge.
@@ -226,6 +231,8 @@ pub(crate) struct Runtime {
     /// What a backup has yet to read.
     pub(crate) pin: Weak<Pin>,
     pub(crate) held_back: HeldBack,
+    /// What its state is charged with.
+    pub(crate) memory: crate::share::StateBytes,
 }
 
 impl Runtime {
@@ -243,6 +250,7 @@ impl Runtime {
             expected: BTreeMap::new(),
             pin: Weak::new(),
             held_back: HeldBack::default(),
+            memory: Default::default(),
         }
     }
 
@@ -261,6 +269,11 @@ impl Runtime {
     /// It does so beyond a limit on its ready messages.
     pub(crate) fn drops_ready(&self) -> bool {
         self.drops() && self.meta.extra.limits_ready()
+    }
+
+    /// What it drops is dead, and not gone.
+    pub(crate) fn keeps_dropped(&self) -> bool {
+        self.meta.settings.dead_letter_queue.is_some() || self.meta.extra.dead_letter_dropped
     }
 
     /// A start reads its messages, for their unique keys or their groups.

@@ -21,8 +21,8 @@ use std::sync::Arc;
 pub(crate) const KEYS_SEEN: usize = 5_000;
 /// The most bytes of one look.
 pub(crate) const LOOK_BYTES: usize = 16 << 20;
-/// Records that are read without a look at their sizes.
-const STEP: usize = 16;
+/// A read that is bounded gives up after so many failures.
+const FAILURES_MAX: usize = 16;
 
 /// What a read gave.
 #[derive(Debug)]
@@ -70,12 +70,20 @@ pub(crate) struct Sources {
     pub(crate) has_groups: bool,
     bands: Vec<(Band, LaneLog)>,
     side: Log,
+    /// A read of several messages ends after so many bytes.
+    pub(crate) ahead_bytes: usize,
 }
 
 impl Sources {
     pub(crate) fn new(runtime: &Runtime, side: &Log) -> Self {
         let (queue, has_groups) = (runtime.meta.id, runtime.has_groups);
-        Self { queue, has_groups, bands: runtime.open_logs(), side: side.clone() }
+        Self {
+            queue,
+            has_groups,
+            bands: runtime.open_logs(),
+            side: side.clone(),
+            ahead_bytes: AHEAD_BYTES,
+        }
     }
 
     /// The log of a band, if it is open.
@@ -151,9 +159,9 @@ impl Completer {
             return Ok(Some(loaded));
         }
         let memory =
-            self.0.large.for_others.try_take(&self.0.tenant(sources.queue), loaded.bytes());
+            self.0.large.for_others.try_take(&self.0.tenant(sources.queue), loaded.bytes() as u64);
         let memory = memory.ok_or("other large messages take the memory for that; try again")?;
-        sources.complete(loaded, Some(memory)).map_err(|error| error.to_string())
+        sources.complete(loaded, Some(memory.into())).map_err(|error| error.to_string())
     }
 }
 
@@ -173,7 +181,10 @@ impl<D: Sink> Shard<D> {
     }
 
     pub(crate) fn sources(&self, queue: QueueId) -> Option<Sources> {
-        Some(Sources::new(self.queues.get(&queue)?, &self.side_log))
+        Some(Sources {
+            ahead_bytes: self.ahead_bytes(),
+            ..Sources::new(self.queues.get(&queue)?, &self.side_log)
+        })
     }
 }
 
@@ -187,13 +198,13 @@ pub(crate) fn message_of(band: Band, record: Record) -> Result<Loaded, message::
     Ok(Loaded { place, message, life, parts })
 }
 
-/// Reads on from an offset, up to the bounds of the look-ahead. Blocks.
+/// Reads on from an offset, up to so many messages or bytes. Blocks.
 pub(crate) fn read_range(
     queue: QueueId,
     log: &LaneLog,
     band: Band,
     from: Offset,
-    most: usize,
+    (most, bytes_max): (usize, usize),
 ) -> ReadDone {
     let mut done = ReadDone {
         queue,
@@ -207,7 +218,7 @@ pub(crate) fn read_range(
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
         next = reader.position();
-        while done.found.len() < most && bytes < AHEAD_BYTES {
+        while done.found.len() < most && bytes < bytes_max {
             let Some(record) = reader.next()? else { break };
             let offset = record.offset;
             next = offset.plus(1);
@@ -235,12 +246,23 @@ pub(crate) fn wanted(state: &Queue, seq: Seq, place: Place) -> Wanted {
 
 /// Reads single messages. Blocks.
 pub(crate) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
+    read_within(sources, places, (usize::MAX, usize::MAX))
+}
+
+fn read_within(
+    sources: &Sources,
+    places: Vec<Wanted>,
+    (mut bytes, mut failures): (usize, usize),
+) -> ReadDone {
     let mut found = Vec::new();
     let mut lost = Vec::new();
     let mut failed = None;
     // A reader that stands at the next message saves the search for it.
     let mut last: Option<(Band, LaneReader<'_>)> = None;
     for &one in &places {
+        if bytes == 0 || failures == 0 {
+            break;
+        }
         let Wanted { place, relocated, .. } = one;
         let at = place.offset;
         let record = match (relocated, sources.log(place.band)) {
@@ -260,14 +282,17 @@ pub(crate) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
         };
         match record {
             Ok(Some(record)) if record.offset == at => match message_of(place.band, record) {
-                Ok(loaded) => found.push(loaded),
+                Ok(loaded) => {
+                    bytes = bytes.saturating_sub(loaded.bytes().max(256));
+                    found.push(loaded);
+                }
                 Err(_) => lost.push(one),
             },
             Ok(_)
             | Err(ReadError::Gone { .. } | ReadError::Damaged(_) | ReadError::Beyond { .. }) => {
                 lost.push(one);
             }
-            Err(error) => failed = Some(error),
+            Err(error) => (failed, failures) = (Some(error), failures - 1),
         }
     }
     let (queue, what) = (sources.queue, Read::Again(places));
@@ -276,19 +301,7 @@ pub(crate) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
 
 /// Reads single messages, up to the bounds of the look-ahead. Blocks.
 pub(crate) fn read_up_to(sources: &Sources, places: &[Wanted]) -> ReadDone {
-    let mut all = read_places(sources, Vec::new());
-    let mut bytes = 0;
-    for some in places.chunks(STEP) {
-        let ReadDone { found, lost, error, .. } = read_places(sources, some.to_vec());
-        bytes += found.iter().map(Loaded::bytes).sum::<usize>();
-        all.found.extend(found);
-        all.lost.extend(lost);
-        all.error = error;
-        if bytes >= AHEAD_BYTES || all.error.is_some() {
-            break;
-        }
-    }
-    all
+    read_within(sources, places.to_vec(), (sources.ahead_bytes, FAILURES_MAX))
 }
 
 /// Until when a message lives, in boot time.

@@ -11,8 +11,9 @@ use crate::logs;
 use crate::name::QueueName;
 use crate::owner::command::{Handle, Pin, Pins};
 use crate::script::{Failing, Pool, QueueScript};
-use crate::share::StoredBytes;
+use crate::share::{MemoryAccount, StateBytes, StoredBytes};
 use crate::state::Queue;
+use crate::state::memory::{LOG, QUEUE};
 use crate::task::lock;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -52,6 +53,7 @@ type WebhookState = (Option<Arc<Webhook>>, u64);
 struct Activity {
     totals: QueueTotals,
     trail: Trail,
+    memory: StateBytes,
     surveyed: Surveyed,
 }
 
@@ -249,6 +251,7 @@ pub(crate) struct Registry {
     /// The highest `max_payload_bytes` since the start.
     pub(crate) highest_payload_max: AtomicUsize,
     pub(crate) scripts: Arc<Pool>,
+    pub(crate) memory: Arc<MemoryAccount>,
     pub(crate) tenancy: Arc<crate::share::Tenancy>,
     pub(crate) holders: super::holders::Holders,
     pub(crate) progress: super::progress::ProgressMemory,
@@ -265,6 +268,10 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    pub(crate) fn new(memory: Arc<MemoryAccount>) -> Self {
+        Self { progress: super::progress::ProgressMemory::new(&memory), memory, ..Self::default() }
+    }
+
     pub(crate) fn has_dead_letter_exchange(&self, queue: &QueueName) -> bool {
         self.arguments.get().is_some_and(|all| all.has(queue, "x-dead-letter-exchange"))
     }
@@ -346,15 +353,30 @@ impl Registry {
     /// How many more messages the tenant of a queue may have in flight, if the queue has so many and so many are `free`.
     #[cold]
     pub(crate) fn room_in_flight(&self, queue: &QueueName, in_flight: u64, free: u64) -> u64 {
-        let Some(prefix) = self.tenancy.prefix_of(queue.as_str()) else { return free };
+        let others = self.sum_of_tenant(queue, &|listed| listed.in_flight.load(Ordering::Relaxed));
+        others.map_or(free, |others| crate::share::room(in_flight + others, free))
+    }
+
+    /// One kind of the state of a tenant's other queues. None if the queue has no tenant.
+    #[cold]
+    pub(crate) fn tenant_memory(
+        &self,
+        queue: &QueueName,
+        kind: fn(StateBytes) -> u64,
+    ) -> Option<u64> {
+        let empty = StateBytes { entries: 0, queues: QUEUE + LOG };
+        self.sum_of_tenant(queue, &|listed| kind(lock(&listed.activity).memory.plus(empty)))
+    }
+
+    fn sum_of_tenant(&self, queue: &QueueName, amount: &dyn Fn(&Listed) -> u64) -> Option<u64> {
+        let prefix = self.tenancy.prefix_of(queue.as_str())?;
         let is_own = self.tenancy.under(prefix);
         let queues = self.read();
         let own = queues.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let others = own
             .take_while(|(name, _)| name.as_str().starts_with(prefix))
             .filter(|(name, _)| *name != queue && is_own(name.as_str()));
-        let others: u64 = others.map(|(_, of)| of.in_flight.load(Ordering::Relaxed)).sum();
-        crate::share::room(in_flight + others, free)
+        Some(others.map(|(_, listed)| amount(listed)).sum())
     }
 
     pub(crate) fn count_by_shard(&self) -> [usize; logs::SHARDS as usize] {
@@ -375,7 +397,7 @@ impl Registry {
     }
 
     /// An owner tells a queue's counts, and what happened to its messages up to this second of elapsed time.
-    pub(crate) fn report(&self, id: QueueId, state: &Queue, totals: QueueTotals, second: u64) {
+    pub(crate) fn report(&self, id: QueueId, state: &Queue, runtime: &super::Runtime, second: u64) {
         let (queues, counts) = (self.read(), state.counts());
         let Some((name, listed)) = queues.by_id.get(&id) else { return };
         self.count_stored(name, listed, || {
@@ -389,7 +411,8 @@ impl Registry {
         listed.paused.store(state.paused(), Ordering::Relaxed);
         listed.letters.moving.store(state.transfer().is_some(), Ordering::Relaxed);
         let mut activity = lock(&listed.activity);
-        activity.totals = totals;
+        let totals = runtime.totals;
+        (activity.totals, activity.memory) = (totals, runtime.memory);
         activity.trail.note(second, activity::step(queues.by_id.len()), &totals, counts.ready);
     }
 

@@ -84,6 +84,7 @@ impl<D: Sink> Shard<D> {
             })
             .map(|file| file.capacity)
             .sum();
+        funds.needs.memory = self.memory.bytes();
         let account = &self.shared.account;
         funds.balance = account.set_claim(self.layout.shard, account.balance().claim(&funds.needs));
         (funds.is_low, funds.used_up) = (funds.balance.is_low(room), funds.balance.used_up(room));

@@ -132,6 +132,7 @@ impl Timetables {
         change: Change,
     ) {
         shard.change_timetable(queue, change);
+        shard.touched.insert(queue);
         self.busy.entry(queue).and_modify(|busy| drop(busy.failed.remove(name)));
         self.place(shard, queue, name);
     }
@@ -161,6 +162,9 @@ impl Timetables {
             };
         let new = Schedule { definition, tenant, payer, progress };
         if old.as_ref() != Some(&new) {
+            let size =
+                |schedule: &Schedule| crate::timetable::size(name, &schedule.definition) as u64;
+            shard.admit_schedule(queue, size(&new).saturating_sub(old.as_ref().map_or(0, size)))?;
             let change = Change::Set(name.clone(), Box::new(new));
             shard.admit(Class::of_schedule(&change), change.encode().len() as u64)?;
             self.change(shard, queue, name, change);

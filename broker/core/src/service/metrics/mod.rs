@@ -81,6 +81,11 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
         "Connections now.",
         service.options.connections.open(),
     );
+    let name = "memory_account_bytes";
+    text.family(name, "gauge", "What the memory is used for, by the broker's estimate.");
+    for (purpose, bytes) in service.memory_account().figures() {
+        text.sample(name, &[("use", purpose)], bytes);
+    }
     let free = service.budget.free();
     let help = "Memory left for the bodies of publishes.";
     text.single("http_body_budget_free_bytes", "gauge", help, free);

@@ -64,6 +64,10 @@ impl Groups {
         (groups * GROUP_BYTES + members / 4 + self.ended_bytes() + items * RUN_BYTES) as u64
     }
 
+    pub(in crate::state) const fn open_members(&self) -> usize {
+        self.sums.open[1]
+    }
+
     fn ended_bytes(&self) -> usize {
         self.sums.ended_bytes + self.shared.len() * GROUP_BYTES
     }

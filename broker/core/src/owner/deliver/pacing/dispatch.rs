@@ -97,6 +97,7 @@ impl Deliveries {
         queue: QueueId,
     ) {
         let (mut at, mut is_awaited) = (0, false);
+        self.follow_memory(shard, queue);
         if self.pacing(queue).is_some_and(|pacing| pacing.is_leased) {
             let receivable = u32::try_from(self.demand(shard, queue, 0)).unwrap_or(u32::MAX);
             self.scheduler(shard, queue)
@@ -118,6 +119,7 @@ impl Deliveries {
             };
             if let Some(waiter) = self.receivers(queue).and_then(|of| of.remove(at)) {
                 self.deliver_batch(shard, queue, waiter, batch);
+                self.follow_memory(shard, queue);
             }
         }
         if let Some((scheduler, state)) = self.scheduler(shard, queue) {
@@ -136,6 +138,14 @@ impl Deliveries {
             // The usual tick would cost a short window much of its rate.
             let wait = Duration::from_micros(at.saturating_sub(shard.time.boot_us()).max(1_000));
             shard.next_tick = shard.next_tick.min(shard.time.elapsed() + wait);
+        }
+    }
+
+    fn follow_memory(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
+        let (has_room, bytes) = (shard.room_for_entries(queue, 1) > 0, shard.ahead_bytes());
+        if let Some((scheduler, _)) = self.scheduler(shard, queue) {
+            scheduler.schedule.allow_fresh(has_room);
+            scheduler.cache.ahead_bytes = bytes;
         }
     }
 

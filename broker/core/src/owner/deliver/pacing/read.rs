@@ -262,7 +262,7 @@ fn look_through(sources: &Sources, rules: &Rules, look: Look, time: &Time) -> Lo
     let (mut labels, mut messages) = (Vec::new(), Vec::new());
     let mut take = |offset, millis, NewRecord { headers, payload }: NewRecord<'_>| {
         labels.push((offset, rules.label_record(headers)));
-        if look.is_worth_keeping() && bytes < AHEAD_BYTES {
+        if look.is_worth_keeping() && bytes < sources.ahead_bytes {
             let record =
                 Record { offset, millis, headers: headers.to_vec(), payload: payload.to_vec() };
             messages.extend(message_of(look.band, record).ok());

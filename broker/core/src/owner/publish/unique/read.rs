@@ -182,8 +182,13 @@ fn read_band(
 ) -> Result<(Vec<Loaded>, Offset), ReadError> {
     let Some(log) = sources.log(band) else { return Ok((Vec::new(), range.end)) };
     let from = range.start.max(log.head());
-    let ReadDone { what, mut found, error, .. } =
-        read_range(sources.queue, log, band, from, KEYS_SEEN);
+    let ReadDone { what, mut found, error, .. } = read_range(
+        sources.queue,
+        log,
+        band,
+        from,
+        (KEYS_SEEN.min(sources.ahead_bytes / 64), sources.ahead_bytes),
+    );
     let stopped = if let Read::Ahead { next, .. } = what { next } else { from };
     let next = match error {
         None => stopped,

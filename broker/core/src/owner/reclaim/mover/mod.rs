@@ -61,7 +61,8 @@ impl Reclaimer {
         let kept = files.iter().map(|file| file.capacity).sum();
         report_share(&shard.shared.young_bytes, &mut self.kept_bytes, kept);
         let (all, max) = (shard.shared.young_bytes.load(Ordering::Relaxed), shard.shared.young_max);
-        shard.unmoved.is_behind = files.len() > 2 && all > BEHIND_TIMES * max;
+        shard.unmoved.is_behind =
+            files.len() > 2 && all > BEHIND_TIMES * max || index_shares(shard) >= 2;
         if shard.unmoved.level < Level::Reserve {
             self.mover.events_spent = shard.journal.event_bytes();
         }
@@ -158,6 +159,14 @@ impl Reclaimer {
         self.mover.rewritten = shard.journal.pushed();
         self.mover.rewrite_at = Duration::ZERO;
     }
+}
+
+/// How many times the index of unmoved messages may take its part of the memory, now or at a start.
+fn index_shares(shard: &mut Shard<impl Sink>) -> u64 {
+    const SLOT: u64 = 96;
+    let end = shard.journal.next();
+    let entries = shard.unmoved.oldest().map_or(0, |oldest| end.0.saturating_sub(oldest.0));
+    SLOT * entries / (shard.memory.account().limit() / 128)
 }
 
 /// The files of the shard's log that unmoved messages keep.

@@ -48,7 +48,10 @@ impl Reclaimer {
         }
         let is_pressed = shard.unmoved.level > Level::Ok;
         let before = files.get(1).map(|file| file.base).filter(|_| too_many || is_pressed);
-        let (all, wall) = (is_pressed || shard.stopping.is_some(), shard.time.wall_ms());
+        let (all, wall) = (
+            is_pressed || shard.stopping.is_some() || super::index_shares(shard) > 0,
+            shard.time.wall_ms(),
+        );
         if !all && before.is_none() && shard.unmoved.quiet.contains(&wall) {
             return None;
         }
@@ -133,7 +136,8 @@ fn quiet_until(shard: &Shard<impl Sink>, wall: u64) -> u64 {
 
 /// What is to be moved: `all`, or what a publish waits for, what is old, and the entries `before` an offset.
 fn due(shard: &Shard<impl Sink>, all: bool, before: Option<Offset>, now: Duration) -> Vec<Task> {
-    let (mut tasks, mut left, wall) = (Vec::new(), ROUND_BYTES, shard.time.wall_ms());
+    let (mut tasks, mut left, wall) =
+        (Vec::new(), ROUND_BYTES.min(shard.memory.account().limit() / 128), shard.time.wall_ms());
     let bands = |wanted| shard.unmoved.bands.iter().filter(move |(_, of)| of.is_wanted == wanted);
     for (id, Source { unmoved, is_wanted, retry_at }) in bands(true).chain(bands(false)) {
         if left == 0 || tasks.len() == ROUND_BANDS {

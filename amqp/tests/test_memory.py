@@ -1,0 +1,105 @@
+"""The account of memory, over HTTP and AMQP, under a configured limit. check-memory.sh has the cases in a real control group."""
+
+import json
+import os
+import subprocess
+from contextlib import closing
+
+from case import LONG, Case
+from testkit import NDJSON, until
+
+# By the manual: half of a third of 48 MiB, at 320 bytes each.
+SHARE = 26_214
+HOUR_MS = 3_600_000
+
+
+class Memory(Case):
+    limit = "48MiB"
+
+    def flags(self):
+        return [*super().flags(), f"--set=limits.memory.limit={self.limit}", "--set=broker.receive_max=128"]
+
+    def publish(self, queue, thousands, **fields):
+        lines = (json.dumps({"payload": "job", **fields}) + "\n").encode() * 1000
+        for _ in range(thousands):
+            self.assertEqual(self.broker.send(f"POST /api/v1/queue/{queue}/messages", lines, NDJSON).status, 200)
+
+    def work(self, queue, verb, **fields):
+        """Settles messages until none comes. Gives them, and why there are no more."""
+        taken, path = [], f"POST /api/v1/queue/{queue}"
+        with closing(self.broker.connect()) as link:
+            while (got := link.send(f"{path}/receive", {"max": 128, "lease_ms": HOUR_MS}).json())["messages"]:
+                link.send(f"{path}/{verb}", {"receipts": [message["receipt"] for message in got["messages"]], **fields}).expect_success()
+                taken += got["messages"]
+        return taken, got["reason"]
+
+    def counts(self, queue):
+        return self.broker.ask("GET", f"queue/{queue}")["messages"]
+
+    def explain(self, queue):
+        return json.dumps(self.broker.ask("GET", f"queue/{queue}/explain"))
+
+
+class Shares(Memory):
+    def test_a_failing_queue_stops_at_its_share_and_its_retries_go_on(self):
+        self.broker.ask("PUT", "queue/healthy")
+        self.broker.ask("PUT", "queue/q", max_queue_depth=0)
+        self.publish("q", 27)
+        failed, reason = self.work("q", "nack", delay_ms=HOUR_MS)
+        self.assertEqual(reason, "delayed_cap")
+        self.assertIn(len(failed), range(SHARE - 500, SHARE + 1))
+        self.assertIn("share of the memory", self.explain("q"))
+        self.publish("healthy", 1)
+        self.assertEqual(len(self.work("healthy", "ack")[0]), 1000)
+        self.restart()
+        # Neither without a scheduler nor with one does a higher priority hold up a retry, or take its place.
+        self.publish("q", 1, priority=9)
+        for throttles in [], [{"name": "api", "limits": [{"count": 1_000_000, "per_ms": 1000}]}]:
+            self.broker.send("PUT /api/v1/queue/q", {"max_queue_depth": 0, "throttles": throttles}, "If-Match: *\r\n").expect_success()
+            retry = failed.pop()["id"]
+            self.broker.ask("POST", f"queue/q/messages/{retry}/run")
+            got = self.broker.ask("POST", "queue/q/receive", max=128, wait_ms=20_000, lease_ms=HOUR_MS)["messages"]
+            self.assertEqual([message["id"] for message in got], [retry])
+        self.broker.ask("POST", "queue/q/purge")
+        self.publish("q", 1)
+        self.assertTrue(self.broker.ask("POST", "queue/q/receive", wait_ms=20_000)["messages"])
+
+    def test_expired_messages_wait_in_their_log_and_none_is_delivered_or_lost(self):
+        self.broker.ask("PUT", "queue/q", max_queue_depth=0, max_dead=0, message_ttl_ms=1, dead_letter_expired=True)
+        self.publish("q", 28)
+        until(lambda: "share of the memory" in self.explain("q"), LONG)
+        self.assertEqual(self.work("q", "ack")[0], [])
+        dead = self.counts("q")["dead"]
+        self.assertLessEqual(dead, SHARE)
+        self.broker.ask("POST", "queue/q/purge", only="dead")
+        until(lambda: self.counts("q")["dead"] == 28_000 - dead)
+
+    def test_queues_end_at_their_share_and_those_that_exist_work(self):
+        with closing(self.broker.connect()) as link:
+            responses = (link.send(f"PUT /api/v1/queue/q{number}") for number in range(800))
+            refusal = next(response for response in responses if response.status != 201)
+        self.assertEqual((refusal.status, json.loads(refusal.body)["reason"]), (429, "memory"))
+        self.publish("q0", 1)
+        self.assertEqual(len(self.work("q0", "ack")[0]), 1000)
+        reminders = self.broker.send("POST /api/v1/queue/q1/messages", b'{"payload":"","delay_ms":3600000}\n' * 1000, NDJSON)
+        self.assertEqual({result.get("reason") for result in json.loads(reminders.body)["results"]}, {None, "memory"})
+        self.assertIn("share of the memory", self.explain("q1"))
+        self.broker.ask("DELETE", "queue/q1")
+        until(lambda: self.broker.send("PUT /api/v1/queue/another").status == 201)
+
+
+class Start(Memory):
+    limit = "1GiB"
+
+    def test_a_directory_that_is_too_large_names_its_need(self):
+        self.broker.ask("PUT", "queue/q", max_queue_depth=0, max_dead=0, message_ttl_ms=1, dead_letter_expired=True)
+        self.publish("q", 90)
+        until(lambda: self.counts("q")["dead"] == 90_000, LONG)
+        self.broker.program.process.terminate()
+        self.broker.program.exit_code()
+        flags = ["--data", self.broker.directory / "data", "--listen", "127.0.0.1:0", "--set=limits.memory.limit=32MiB"]
+        ended = subprocess.run([os.environ["PLIMSOLL"], "serve", *flags], capture_output=True, text=True, timeout=LONG, check=False)
+        self.assertRegex(ended.stderr, r"need about (2[89]|3\d) MiB of memory, and the limit is 32 MiB")
+        self.broker.program.close()
+        self.broker.start()
+        self.assertEqual(self.counts("q")["dead"], 90_000)

@@ -1,0 +1,21 @@
+//! Keeps the account of memory up to date with what is counted as a whole.
+
+use super::Broker;
+use crate::share::{MemoryAccount, Use};
+use std::sync::Arc;
+
+impl Broker {
+    pub(crate) fn memory_account(&self) -> &Arc<MemoryAccount> {
+        &self.inner.registry.memory
+    }
+
+    pub(crate) fn measure_memory(&self) {
+        let (account, results) = (self.memory_account(), &self.inner.results);
+        account.set(Use::Results, (results.outcomes.usage().0 + results.traces.usage().0) as u64);
+        account.set(Use::Throttles, self.inner.grantor.ledger().bytes() as u64);
+        account.set(Use::Routing, self.inner.catalogue.topology().memory() as u64);
+        if let Some(node) = self.nodes().first() {
+            account.note_measured(&node.pressure().memory);
+        }
+    }
+}

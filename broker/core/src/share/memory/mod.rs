@@ -1,0 +1,222 @@
+//! The node's one account of memory. Whatever grows with use is charged to it, and asks it before it grows.
+//!
+//! Charges are estimates. Once a second the account takes the measured use too, so memory that nobody has charged still counts.
+
+mod balance;
+
+pub(crate) use balance::{Balance, StateBytes};
+
+use plimsoll::pressure::MemoryReading;
+use plimsoll::{Level, LimitReason, Limited, WriteClass};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+/// What memory is charged for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Use {
+    /// Messages that are in flight, wait for a retry, or are dead.
+    Entries,
+    /// Queues, and what publishes add to them: delays, unique keys, groups and schedules.
+    Queues,
+    /// The same two for the shards that other nodes lead. A failover can bring all of them here.
+    RemoteEntries,
+    RemoteQueues,
+    IdempotencyKeys,
+    WebhookKeys,
+    Indexes,
+    Throttles,
+    Results,
+    Routing,
+    Connections,
+    /// Bodies of new work.
+    Publishes,
+    /// Bodies that let work finish: acks, and what workers publish over AMQP.
+    Workers,
+    /// Bodies on their way to clients.
+    Deliveries,
+}
+
+/// The labels of the metric, in the order of [`Use`].
+const NAMES: [&str; Use::Deliveries as usize + 1] = [
+    "entries",
+    "queues",
+    "remote_entries",
+    "remote_queues",
+    "idempotency_keys",
+    "webhook_keys",
+    "indexes",
+    "throttles",
+    "results",
+    "routing",
+    "connections",
+    "publishes",
+    "workers",
+    "deliveries",
+];
+
+/// Shares are taken of at least this much, also if the limit is not known.
+const LIMIT_MIN: u64 = 32 << 20;
+/// Sums of shares of this cannot overflow.
+const UNLIMITED: u64 = 1 << 56;
+
+/// See the top of the file.
+#[derive(Debug)]
+pub struct MemoryAccount {
+    limit: u64,
+    charged: [AtomicU64; NAMES.len()],
+    /// The sum of `charged`.
+    total: AtomicU64,
+    /// What the last measurement found beyond the charges.
+    uncharged: AtomicU64,
+    /// The threshold of level hard.
+    hard: AtomicU64,
+    /// This node's state as the other nodes know it.
+    reported: AtomicU64,
+}
+
+/// It is given back when it is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    account: Arc<MemoryAccount>,
+    purpose: Use,
+    bytes: u64,
+}
+
+impl Default for MemoryAccount {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
+impl MemoryAccount {
+    /// A limit of 0 is none.
+    pub(crate) fn new(limit: u64) -> Self {
+        let limit = if limit == 0 { UNLIMITED } else { limit.clamp(LIMIT_MIN, UNLIMITED) };
+        Self {
+            limit,
+            charged: Default::default(),
+            total: 0.into(),
+            uncharged: 0.into(),
+            hard: (limit / 10 * 9).into(),
+            reported: u64::MAX.into(),
+        }
+    }
+
+    pub(crate) const fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// One of so many parts of the limit.
+    pub(crate) fn part(&self, parts: u64) -> usize {
+        usize::try_from(self.limit / parts).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn charged(&self, purpose: Use) -> u64 {
+        self.charged[purpose as usize].load(Relaxed)
+    }
+
+    /// Takes memory without asking.
+    pub fn charge(self: &Arc<Self>, purpose: Use, bytes: u64) -> Charge {
+        self.change(purpose, 0, bytes);
+        Charge { account: Arc::clone(self), purpose, bytes }
+    }
+
+    pub(super) fn change(&self, purpose: Use, old: u64, new: u64) {
+        if old != new {
+            // The sums wrap, so this subtracts too.
+            self.charged[purpose as usize].fetch_add(new.wrapping_sub(old), Relaxed);
+            self.total.fetch_add(new.wrapping_sub(old), Relaxed);
+        }
+    }
+
+    /// For a use that is counted as a whole, and has no [`Charge`].
+    pub(crate) fn set(&self, purpose: Use, bytes: u64) {
+        let old = self.charged[purpose as usize].swap(bytes, Relaxed);
+        self.total.fetch_add(bytes.wrapping_sub(old), Relaxed);
+    }
+
+    pub(crate) fn note_measured(&self, reading: &MemoryReading) {
+        if reading.limit > 0 {
+            let remote = self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues);
+            let here = self.total.load(Relaxed).saturating_sub(remote);
+            self.uncharged.store(reading.used.saturating_sub(here), Relaxed);
+            self.hard.store(reading.hard.min(UNLIMITED), Relaxed);
+        }
+    }
+
+    /// Takes the state of the shards that other nodes lead, and what those nodes can know of this node's.
+    pub(crate) fn note_cluster(&self, remote: StateBytes, reported: StateBytes) {
+        self.set(Use::RemoteEntries, remote.entries);
+        self.set(Use::RemoteQueues, remote.queues);
+        self.reported.store(reported.sum(), Relaxed);
+    }
+
+    pub(crate) fn own_state(&self) -> StateBytes {
+        StateBytes { entries: self.charged(Use::Entries), queues: self.charged(Use::Queues) }
+    }
+
+    #[inline]
+    pub(crate) fn balance(&self) -> Balance {
+        let own = self.own_state();
+        let (entries, queues) = (self.charged(Use::RemoteEntries), self.charged(Use::RemoteQueues));
+        Balance {
+            limit: self.limit,
+            hard: self.hard.load(Relaxed),
+            used: self.total.load(Relaxed).saturating_add(self.uncharged.load(Relaxed)),
+            state: own.plus(StateBytes { entries, queues }),
+            unreported: own.sum().saturating_sub(self.reported.load(Relaxed)),
+        }
+    }
+
+    /// Clients that do not read hold so much that no more is delivered.
+    pub fn has_too_many_unread(&self) -> bool {
+        self.balance().has_too_many_unread(self.charged(Use::Deliveries))
+    }
+
+    /// Whether a connection, a channel or a consumer may begin. An operator needs HTTP, so that is refused last.
+    pub fn admits_connection(&self, is_http: bool) -> bool {
+        self.balance().admits_connection(self.charged(Use::Connections), is_http)
+    }
+
+    /// The bytes of each use, by its label.
+    pub(crate) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let all = NAMES.into_iter().zip(&self.charged).chain([("other", &self.uncharged)]);
+        all.map(|(name, bytes)| (name, bytes.load(Relaxed)))
+    }
+}
+
+impl Charge {
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub const fn account(&self) -> &Arc<MemoryAccount> {
+        &self.account
+    }
+
+    pub fn set(&mut self, bytes: u64) {
+        self.account.change(self.purpose, std::mem::replace(&mut self.bytes, bytes), bytes);
+    }
+
+    /// Sets a shard's charge, and says how much that shard may keep if all shards together may keep one of so many `parts` of the
+    /// limit. That is what the other shards leave, and at least an eighth.
+    pub(crate) fn set_within(&mut self, bytes: usize, parts: u64) -> usize {
+        self.set(bytes as u64);
+        let others = self.account.charged(self.purpose).saturating_sub(self.bytes);
+        let all = self.account.part(parts);
+        all.saturating_sub(usize::try_from(others).unwrap_or(usize::MAX)).max(all / 8)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// The refusal of new work for which there is no memory.
+pub(crate) fn short_of_memory(detail: String) -> Limited {
+    let (reason, class) = (LimitReason::Memory, WriteClass::Publish);
+    Limited::new(reason, class, Level::Hard, Duration::from_secs(1), detail)
+}
