@@ -62,6 +62,8 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("leads_without_keys", "damaged-leader", Seed(1)),
     ("address_taken_for_node", "lost-disk", Seed(2)),
     ("follow_ups_refused", "follow-ups", Seed(1)),
+    ("entries_ignore_memory", "short-memory", Seed(1)),
+    ("remote_memory_ignored", "short-memory", Seed(1)),
     ("handover_reaches_clients", "rolling-restart", Seed(1)),
     ("second_handover_ends_wait", "rolling-restart", Seed(2)),
     ("answers_before_catalogue", "starting-node", Seed(2)),

@@ -25,6 +25,7 @@ pub(crate) struct Settings {
     /// All have the same `--join` from the first start on.
     pub(crate) one_command_line: bool,
     pub(crate) retention: Option<Duration>,
+    pub(crate) memory_limit: Option<u64>,
     threads: usize,
     sync_after: Duration,
     snapshot_bytes: u64,
@@ -38,6 +39,7 @@ impl Settings {
             names: chance.bool(),
             one_command_line: chance.bool(),
             retention: None,
+            memory_limit: None,
             threads: [1, 1, 2][chance.usize(..3)],
             sync_after: Duration::from_secs([3, 3, 3, 30][chance.usize(..4)]),
             snapshot_bytes: [2 << 10, 64 << 10][chance.usize(..2)],
@@ -147,6 +149,7 @@ impl Node {
         (options.payload_max, options.snapshot_bytes) = (8 << 10, settings.snapshot_bytes);
         (options.node.segment_size, options.node.recent_max) = (256 << 10, settings.recent_max);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
+        options.node.limits.memory.limit = settings.memory_limit.map(plimsoll::limits::Size);
         let mut extra = ExtraOptions::default();
         extra.retention = settings.retention;
         let starting = listener.listen();

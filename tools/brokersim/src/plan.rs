@@ -6,8 +6,13 @@ use clap::ValueEnum;
 use fastrand::Rng;
 
 /// Scenes that are drawn with other random numbers, so that the seeds which tests name keep their runs.
-const ON_THE_SIDE: [Scene; 4] =
-    [Scene::FollowUps, Scene::RollingRestart, Scene::StartingNode, Scene::ActiveConsumer];
+const ON_THE_SIDE: [Scene; 5] = [
+    Scene::FollowUps,
+    Scene::RollingRestart,
+    Scene::StartingNode,
+    Scene::ActiveConsumer,
+    Scene::ShortMemory,
+];
 
 /// What is left empty is drawn.
 #[derive(Clone, Debug, clap::Args)]

@@ -93,6 +93,8 @@ async fn play(args: &Args, mut chance: Rng) {
         settings.nodes = 5;
     }
     settings.retention = plan.scenes.contains(&Scene::Retention).then_some(retention::RETENTION);
+    settings.memory_limit =
+        plan.scenes.contains(&Scene::ShortMemory).then_some(scenes::short_memory::LIMIT);
     say!("{} {settings:?}", plan.flags());
     if plan.features.contains(&Feature::Tokens) {
         tokens::require();

@@ -185,7 +185,7 @@ impl Os {
                 Some(format!("{:032x}\n", self.machines[self.machine()].boot_id))
             }
             b"/proc/meminfo" => Some("MemTotal: 4194304 kB\n".to_owned()),
-            b"/proc/self/status" => Some("RssAnon: 65536 kB\n".to_owned()),
+            b"/proc/self/status" => Some("RssAnon: 4096 kB\n".to_owned()),
             _ => None,
         }
     }

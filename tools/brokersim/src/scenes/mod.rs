@@ -9,6 +9,7 @@ mod old_lender;
 mod restarts;
 pub(crate) mod retention;
 mod service;
+pub(crate) mod short_memory;
 mod slow;
 pub(crate) mod storm;
 mod witness;
@@ -62,6 +63,8 @@ pub(crate) enum Scene {
     StartingNode,
     /// The leaders of single active consumers crash or stop
     ActiveConsumer,
+    /// The whole run has a small memory limit, and jobs fail until it is reached
+    ShortMemory,
 }
 
 impl Scene {
@@ -99,6 +102,7 @@ impl Scene {
             Self::RollingRestart => restarts::rolling(cluster, chance).await,
             Self::StartingNode => restarts::starting(cluster, chance).await,
             Self::ActiveConsumer => amqp::order::play(cluster, chance).await,
+            Self::ShortMemory => short_memory::play(cluster, chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
