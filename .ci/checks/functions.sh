@@ -37,6 +37,8 @@ lints() {
     cargo clippy --workspace --test lab --test sim --test mounts -- -D warnings
     # Without what the tests switch on, and without scripts.
     cargo clippy -p plimsoll -p plimsoll-command --no-default-features -- -D warnings
+    # Without the client, which the command switches on.
+    cargo clippy -p plimsoll-log -- -D warnings
 }
 
 documentation() {

@@ -1,19 +1,14 @@
 //! The command line.
 
-use crate::output;
-use crate::output::failure::{Exit, Failure};
-use crate::output::manual;
+use crate::manual;
+use crate::output::failure::Failure;
 use crate::remote::{
     amqp, backup, cluster, definitions, forward, queue, schedule, throttle, token, top,
 };
 use crate::serve;
 use crate::serve::{ready, settings};
-use crate::storage::{
-    append, delete, inspect, logs, pool, pressure, read, repair, truncate, verify,
-};
+use crate::storage::{checks, pressure};
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
-use serde_json::json;
-use std::process::ExitCode;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -62,16 +57,9 @@ enum Command {
     Backup(backup::Backup),
     Settings(settings::ShowSettings),
     Ready(ready::Ready),
-    Append(append::Append),
-    Read(read::Read),
-    Logs(logs::Logs),
-    Truncate(truncate::Truncate),
-    Delete(delete::Delete),
-    Inspect(inspect::Inspect),
-    Pool(pool::Pool),
+    #[command(flatten)]
+    Storage(plimsoll_log::storage::Command),
     Pressure(pressure::Pressure),
-    Verify(verify::Verify),
-    Repair(repair::Repair),
     #[cfg(target_os = "linux")]
     Bench(crate::storage::bench::Bench),
     Completions(manual::Completions),
@@ -108,37 +96,12 @@ impl Cli {
             Command::Backup(backup) => backup.run(self.json),
             Command::Settings(settings) => settings.run(self.json),
             Command::Ready(ready) => ready.run(self.json),
-            Command::Append(append) => append.run(self.json),
-            Command::Read(read) => read.run(self.json),
-            Command::Logs(logs) => logs.run(self.json),
-            Command::Truncate(truncate) => truncate.run(self.json),
-            Command::Delete(delete) => delete.run(self.json),
-            Command::Inspect(inspect) => inspect.run(self.json),
-            Command::Pool(pool) => pool.run(self.json),
+            Command::Storage(storage) => storage.run(self.json, Some(checks::findings)),
             Command::Pressure(pressure) => pressure.run(self.json),
-            Command::Verify(verify) => verify.run(self.json),
-            Command::Repair(repair) => repair.run(self.json),
             #[cfg(target_os = "linux")]
             Command::Bench(bench) => bench.run(self.json),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(_) => manual::print(Self::command()),
         }
     }
-}
-
-/// Ends for a command line that does not parse, or that asks for help or the version.
-pub(crate) fn refuse(error: &clap::Error) -> ExitCode {
-    // Help goes to standard output, and its reader may have gone away.
-    let _ = error.print();
-    if !error.use_stderr() {
-        return ExitCode::SUCCESS;
-    }
-    if std::env::args_os().any(|arg| arg == "--json") {
-        let text = error.to_string();
-        let first = text.lines().next().unwrap_or_default();
-        let message = first.strip_prefix("error: ").unwrap_or(first);
-        let object = json!({"error": "ERR_USAGE", "exit": Exit::Usage.code(), "message": message});
-        output::plain_error_line(object);
-    }
-    ExitCode::from(Exit::Usage.code())
 }

@@ -5,12 +5,13 @@
 )]
 
 mod args;
-mod output;
+mod manual;
 mod remote;
 mod serve;
 mod signals;
 mod storage;
 
+use plimsoll_log::output;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -18,14 +19,8 @@ fn main() -> ExitCode {
     if let Some(code) = serve::scripts::run_or_enable() {
         return code;
     }
-    let cli = match args::Cli::read() {
-        Ok(cli) => cli,
-        Err(error) => return args::refuse(&error),
-    };
-    let code = match signals::survive_file_size_limit().and_then(|()| cli.run()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(cli.json),
-    };
-    output::finish_errors();
-    code
+    match args::Cli::read() {
+        Ok(cli) => plimsoll_log::args::run(cli.json, || cli.run()),
+        Err(error) => plimsoll_log::args::refuse(&error),
+    }
 }

@@ -8,7 +8,7 @@ pub(super) fn bind(addresses: &[Listen]) -> Result<Vec<Listener>, Failure> {
     let bind = |listen: &Listen| {
         let address = listen.address;
         if !listen.is_loopback() && listen.tls.is_none() && !listen.plain {
-            return Err(ListenError::NotLoopback(address).into());
+            return Err(super::listen_failure(ListenError::NotLoopback(address)));
         }
         Listener::bind(address, listen.tls.clone()).map_err(|error| {
             Failure::new(Exit::Io, format!("cannot listen on {address} for AMQP: {error}"))

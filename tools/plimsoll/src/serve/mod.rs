@@ -318,7 +318,7 @@ async fn start(
                 if timeout(CATALOGUE_POLL, signal.notified()).await.is_ok() {
                     listening.stop().await;
                     broker.stop().await;
-                    return Err(interrupted().into());
+                    return Err(start_failure(interrupted()));
                 }
             }
             let Some(address) = exposed.filter(|_| !broker.needs_tokens()) else {
@@ -331,7 +331,7 @@ async fn start(
         }
         Err(error) => {
             listening.stop().await;
-            Err(error.into())
+            Err(start_failure(error))
         }
     }
 }
@@ -359,7 +359,8 @@ async fn serve(
     let for_amqp =
         Vec::from_iter(access.listen.extract_if(.., |_| speaks_amqp.next() == Some(true)));
     // First: an address that cannot be had is told before anything is made or recovered.
-    let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
+    let (listener, dashboard) =
+        (Listener::bind_with(http, access).map_err(listen_failure)?, Dashboard::default());
     let listener = listener.with_pages(move |request, api| dashboard.respond(request, api));
     let amqp_listeners = amqp::bind(&for_amqp)?;
     let listener = listener.with_other_nodes(cluster.is_some());
@@ -437,7 +438,7 @@ async fn serve(
     // While the directories are still this broker's.
     holders.write(Holder::write_stopped).await;
     broker.stop().await;
-    broker.refusal().map_or(Ok(()), |why| Err(StartError::Data(why.into()).into()))
+    broker.refusal().map_or(Ok(()), |why| Err(start_failure(StartError::Data(why.into()))))
 }
 
 /// Does nothing without the variable `NOTIFY_SOCKET`: sd_notify(3).
@@ -524,24 +525,20 @@ async fn tell_recovery(broker: Broker, took: Duration) {
     );
 }
 
-impl From<ListenError> for Failure {
-    fn from(error: ListenError) -> Self {
-        match error {
-            ListenError::NotLoopback(_) => {
-                Self::usage(format!("{error}\n{TLS_HELP}\n{TOKEN_HELP}")).with("field", "listen")
-            }
-            _ => Self::new(Exit::Io, error.to_string())
-                .and("; --listen takes another address, and port 0 any free port"),
+fn listen_failure(error: ListenError) -> Failure {
+    match error {
+        ListenError::NotLoopback(_) => {
+            Failure::usage(format!("{error}\n{TLS_HELP}\n{TOKEN_HELP}")).with("field", "listen")
         }
+        _ => Failure::new(Exit::Io, error.to_string())
+            .and("; --listen takes another address, and port 0 any free port"),
     }
 }
 
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Self {
-        match error {
-            StartError::Open(error) => error.into(),
-            _ => Self::new(Exit::Io, error.to_string()),
-        }
+fn start_failure(error: StartError) -> Failure {
+    match error {
+        StartError::Open(error) => error.into(),
+        _ => Failure::new(Exit::Io, error.to_string()),
     }
 }
 

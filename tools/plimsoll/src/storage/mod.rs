@@ -1,21 +1,10 @@
-//! The subcommands that work on a data directory or a disk.
+//! The subcommands for a data directory or a disk that need the broker. The others are in the crate `plimsoll-log`.
 
-pub(crate) mod append;
 #[cfg(target_os = "linux")]
 pub(crate) mod bench;
-pub(crate) mod bytes_json;
-pub(crate) mod cost;
-pub(crate) mod delete;
-pub(crate) mod encoding;
-pub(crate) mod holder;
-pub(crate) mod inspect;
-pub(crate) mod lines;
-pub(crate) mod logs;
-pub(crate) mod pool;
+pub(crate) mod checks;
 pub(crate) mod pressure;
-pub(crate) mod read;
-pub(crate) mod repair;
-pub(crate) mod store;
-pub(crate) mod truncate;
-pub(crate) mod verify;
-pub(crate) mod view;
+
+pub(crate) use plimsoll_log::storage::{
+    bytes_json, encoding, holder, inspect, lines, pool, store, view,
+};

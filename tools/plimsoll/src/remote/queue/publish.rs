@@ -1,9 +1,9 @@
 //! `plimsoll queue publish`.
 
-use super::failure::LARGER;
 use super::input::{Form, Input};
 use super::waiting::with_note;
 use crate::output;
+use crate::output::client::LARGER;
 use crate::output::duration;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, within};

@@ -1,0 +1,1 @@
+../../../../broker/core/src/json/wrong.rs

@@ -1,0 +1,175 @@
+//! `plimsoll repair`.
+
+use crate::output;
+use crate::output::failure::{Exit, Failure};
+use crate::storage::broker::{Checks, checks_for, is_of_cluster};
+use crate::storage::inspect::{finding_json, print_finding, verdict};
+use crate::storage::view::Store;
+use clap::Args;
+use plimsoll::LogName;
+use plimsoll::clock::SystemClock;
+use plimsoll::fs::OsFileSystem;
+use plimsoll::inspect::Finding;
+use plimsoll::repair::{self, LogPlan, Plan, RepairError};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// Repair a damaged log, so that it takes appends again
+///
+/// Without --yes the command only explains what it would do, and ends with exit code 1 if there is something to repair. A repair
+/// removes the damaged records and declares them lost. The records before and after them stay. It first copies every file that
+/// it changes or removes to `quarantine` in the data directory. No other process may have the directory open.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  plimsoll repair /var/lib/plimsoll orders          explains
+  plimsoll repair /var/lib/plimsoll orders --yes    does it")]
+pub struct Repair {
+    /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
+    dir: PathBuf,
+    /// The log; all logs by default
+    log: Option<LogName>,
+    /// Do it
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    force: crate::storage::store::Force,
+}
+
+impl Repair {
+    /// Runs it.
+    pub(crate) fn run(&self, as_json: bool, checks: Option<Checks>) -> Result<(), Failure> {
+        let checks = checks_for(&self.dir, checks)?;
+        // A damaged layout is among what is repaired, so only the directory and the log's name are checked here.
+        let store = Store::open_any_layout(&self.dir)?;
+        if let Some(log) = &self.log {
+            store.log_dir(log)?;
+        }
+        let (plan, kept) = if self.yes {
+            if is_of_cluster(&self.dir) {
+                self.force.require("a cluster's node repairs itself from the other nodes when it runs, and this repair would hide what it has lost")?;
+            }
+            crate::storage::store::check_user(&self.dir)?;
+            let done = repair::repair(&OsFileSystem, &SystemClock, &self.dir, self.log.as_ref())?;
+            (done.plan, Some(done.kept))
+        } else {
+            (repair::plan(&OsFileSystem, &self.dir, self.log.as_ref())?, None)
+        };
+        let beyond = self.beyond(checks);
+        // Else it would be said that nothing is to be repaired, and then what is wrong.
+        if as_json || beyond.is_ok() || !plan.is_empty() {
+            print(&plan, kept.as_deref(), as_json)?;
+        }
+        match kept {
+            Some(_) => refused(&plan)?,
+            None => self.explained(&plan)?,
+        }
+        beyond
+    }
+
+    /// What keeps a broker from its work and no repair can mend: files that are missing, records that do not fit together.
+    fn beyond(&self, checks: Checks) -> Result<(), Failure> {
+        let of_log = |finding: &Finding| {
+            let log = self.log.as_ref().map(|log| self.dir.join("logs").join(log.as_str()));
+            log.is_none_or(|log| finding.file == log)
+        };
+        let findings = checks(&self.dir).into_iter();
+        let findings: Vec<Finding> = findings.filter(of_log).collect();
+        let worst = findings.iter().map(|finding| finding.outcome).max();
+        let told = worst.map_or(Ok(()), |outcome| verdict(outcome, &findings));
+        told.map_err(|failure| failure.and("; a repair cannot mend that"))
+    }
+
+    fn explained(&self, plan: &Plan) -> Result<(), Failure> {
+        refused(plan)?;
+        if plan.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Exit::Damage,
+            format!("{}: nothing was changed; --yes repairs it", self.dir.display()),
+        ))
+    }
+}
+
+/// A log that only its owner can judge.
+fn refused(plan: &Plan) -> Result<(), Failure> {
+    let refused = plan.logs.iter().find_map(|log| Some((log, log.refused.as_ref()?)));
+    refused.map_or(Ok(()), |(log, why)| {
+        let sentence = format!("{} was not repaired: {why}", log.log);
+        Err(Failure::new(Exit::Io, sentence).with("log", log.log.as_str()))
+    })
+}
+
+fn print(plan: &Plan, kept: Option<&[PathBuf]>, as_json: bool) -> Result<(), Failure> {
+    if as_json {
+        return output::line(plan_json(plan, kept));
+    }
+    if plan.is_empty() {
+        return output::line("nothing to repair");
+    }
+    if let Some(error) = &plan.layout {
+        output::line(format_args!(
+            "LAYOUT: {error}; it is set aside, and the next start makes it again"
+        ))?;
+    }
+    for log in &plan.logs {
+        print_log(log, kept.is_some())?;
+    }
+    for path in kept.unwrap_or_default() {
+        output::line(format_args!("the copies are in {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn print_log(log: &LogPlan, done: bool) -> Result<(), Failure> {
+    output::line(output::styled(output::BOLD, &log.log))?;
+    for finding in &log.damage {
+        print_finding(finding)?;
+    }
+    for gap in &log.lost {
+        let last = gap.to.0.saturating_sub(1);
+        let title = output::styled(output::BAD, "lost       ");
+        output::line(format_args!("  {title} offsets {} to {last}", gap.from))?;
+    }
+    let title = if done { "done" } else { "to do" };
+    for step in &log.steps {
+        output::line(format_args!("  {title:<11} {step}"))?;
+    }
+    Ok(())
+}
+
+fn plan_json(plan: &Plan, kept: Option<&[PathBuf]>) -> Value {
+    let log = |log: &LogPlan| {
+        json!({
+            "log": log.log, "dir": log.dir.display().to_string(),
+            "damage": log.damage.iter().map(finding_json).collect::<Vec<Value>>(),
+            "lost": log.lost.iter().map(|gap| json!([gap.from.0, gap.to.0])).collect::<Vec<Value>>(),
+            "steps": log.steps.iter().map(ToString::to_string).collect::<Vec<String>>(),
+            "refused": log.refused,
+        })
+    };
+    let kept_paths = kept.unwrap_or_default().iter().map(|path| path.display().to_string());
+    json!({
+        "done": kept.is_some(), "layout": plan.layout.as_ref().map(ToString::to_string),
+        "logs": plan.logs.iter().map(log).collect::<Vec<Value>>(),
+        "kept": kept_paths.collect::<Vec<String>>(),
+    })
+}
+
+impl From<RepairError> for Failure {
+    fn from(error: RepairError) -> Self {
+        let sentence = error.to_string();
+        match error {
+            RepairError::Locked { path } => plimsoll::error::OpenError::Locked { path }.into(),
+            RepairError::Missing(name) => Self::new(Exit::Io, sentence).with("log", name.as_str()),
+            RepairError::Recover(error) => error.into(),
+            RepairError::Disk(error) => error.into(),
+            RepairError::StillDamaged { log, .. } => {
+                Self::new(Exit::Damage, sentence).with("log", log)
+            }
+            _ => Self::new(Exit::Io, sentence),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The program `plimsoll-log`. The tests of `plimsoll` cover the details of the commands that both have.
+#![allow(clippy::disallowed_methods, reason = "not the engine: runs a program")]
+#![cfg(test)]
+
+use plimsoll_log::storage::broker::{CATALOGUE, CLUSTER_META, DIRECTORY, ENDS, EVENTS, QUEUES};
+use plimsoll_log::storage::holder::Holder;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+/// Runs it in `dir`, with two lines of input, and requires an exit code. Returns standard output and standard error.
+#[track_caller]
+fn run(dir: &Path, line: &str, code: i32) -> String {
+    fs::write(dir.join("input"), "first record\nsecond record\n").unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_plimsoll-log"));
+    command.args(line.split(' ')).current_dir(dir).stdin(File::open(dir.join("input")).unwrap());
+    let output = command.output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {said}");
+    said
+}
+
+/// Changes a byte of the first record, and returns what the file then holds.
+fn damage(segment: &Path) -> Vec<u8> {
+    let mut bytes = fs::read(segment).unwrap();
+    let at = bytes.windows(12).position(|bytes| bytes == b"first record").unwrap();
+    bytes[at] ^= 1;
+    fs::write(segment, &bytes).unwrap();
+    bytes
+}
+
+const SEGMENT: &str = "data/logs/orders/00000000000000000000.seg";
+
+#[test]
+fn a_log_is_written_read_verified_and_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    run(dir, "append data orders", 0);
+    assert_eq!(run(dir, "read data orders", 0), "first record\nsecond record\n");
+    assert!(run(dir, "inspect data", 0).contains("orders"));
+    assert!(run(dir, "verify data", 0).contains("clean"));
+    damage(&dir.join(SEGMENT));
+    assert!(run(dir, "verify data", 1).contains(SEGMENT));
+    run(dir, "repair data --yes", 0);
+    assert!(run(dir, "verify data", 0).contains("clean"));
+}
+
+#[test]
+fn a_brokers_directory_is_never_called_clean_or_repaired() {
+    // Any one of its logs may be all that is left, or only its note in LOCK.
+    for name in [CATALOGUE, DIRECTORY, EVENTS, QUEUES, ENDS, CLUSTER_META, ""] {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, data) = (dir.path(), dir.path().join("data"));
+        run(dir, "append data orders", 0);
+        match name {
+            "" => Holder::new("http://127.0.0.1:7272".to_owned(), &data).write(&data).unwrap(),
+            name => fs::create_dir_all(data.join("logs").join(name)).unwrap(),
+        }
+        for line in ["verify data", "verify data --json", "inspect data", "repair data"] {
+            let said = run(dir, line, 2);
+            assert!(said.contains("belongs to a broker") && !said.contains("clean"), "{said}");
+        }
+        assert_eq!(run(dir, "read data orders --count 1", 0), "first record\n");
+        let damaged = damage(&dir.join(SEGMENT));
+        run(dir, "repair data orders --yes --force", 2);
+        assert!(fs::read(dir.join(SEGMENT)).unwrap() == damaged, "{name}");
+    }
+}
+
+#[test]
+fn examples_name_this_program() {
+    let dir = tempfile::tempdir().unwrap();
+    for name in "append read logs truncate delete inspect pool verify repair".split(' ') {
+        let help = run(dir.path(), &format!("{name} --help"), 0);
+        let (_, examples) = help.split_once("Example").unwrap();
+        assert!(examples.contains(&format!(" plimsoll-log {name} ")), "{help}");
+        assert!(!examples.contains(" plimsoll "), "{help}");
+    }
+}
