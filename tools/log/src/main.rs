@@ -1,6 +1,12 @@
 //! The `plimsoll-log` command: the engine's part of `plimsoll`, without the broker.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "not the engine: a tool reads clocks and ordinary files itself"
+)]
 
-use clap::{Command, CommandFactory, FromArgMatches, Parser};
+mod demo;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use plimsoll_log::{args, output, storage};
 use std::process::ExitCode;
 
@@ -18,6 +24,7 @@ Exit codes:
 To check or repair a broker's directory, use the program `plimsoll`. It also has `pressure` and `bench`.
 
 Examples:
+  plimsoll-log demo
   seq 1000 | plimsoll-log append data numbers
   plimsoll-log read data numbers --from 990";
 
@@ -30,11 +37,18 @@ struct Cli {
     json: bool,
 
     #[command(subcommand)]
-    command: storage::Command,
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Demo(demo::Demo),
+    #[command(flatten)]
+    Storage(storage::Command),
 }
 
 /// The shared commands have examples for `plimsoll`.
-fn rename_examples(command: Command) -> Command {
+fn rename_examples(command: clap::Command) -> clap::Command {
     let Some(examples) = command.get_after_help().map(ToString::to_string) else { return command };
     command.after_help(examples.replace(" plimsoll ", &format!(" {NAME} ")))
 }
@@ -43,7 +57,10 @@ fn main() -> ExitCode {
     output::set_program(NAME);
     let matches = Cli::command().mut_subcommands(rename_examples).try_get_matches();
     match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => args::run(cli.json, || cli.command.run(cli.json, None)),
+        Ok(cli) => args::run(cli.json, || match &cli.command {
+            Command::Demo(demo) => demo.run(cli.json),
+            Command::Storage(storage) => storage.run(cli.json, None),
+        }),
         Err(error) => args::refuse(&error),
     }
 }

@@ -77,3 +77,30 @@ fn examples_name_this_program() {
         assert!(!examples.contains(" plimsoll "), "{help}");
     }
 }
+
+#[test]
+fn the_readmes_first_commands_show_a_full_disk_and_inspect_its_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let readme = include_str!("../../../README.md").lines();
+    let lines = readme.filter_map(|line| line.strip_prefix("cargo run -p plimsoll-log -- "));
+    let said = lines.map(|line| run(dir.path(), line.split("  #").next().unwrap().trim(), 0));
+    let [demo, inspected] = &Vec::from_iter(said)[..] else { panic!("expected two commands") };
+    let mut rest = demo.as_str();
+    for event in ["each publish waits", "refused for disk", "truncated", "resumes", "pool reused "]
+    {
+        rest = rest.split_once(event).unwrap_or_else(|| panic!("{event}: {demo}")).1;
+    }
+    assert!(rest.lines().next().unwrap().parse::<u64>().unwrap() > 0, "{demo}");
+    assert!(inspected.contains("demo-jobs") && inspected.contains("clean"), "{inspected}");
+    assert!(run(dir.path(), "verify plimsoll-demo", 0).contains("clean"));
+}
+
+#[test]
+fn the_demo_leaves_other_data_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    run(dir, "append data orders", 0);
+    assert!(run(dir, "demo data", 2).contains("has the log orders"));
+    assert!(run(dir, "demo .", 3).contains("not a data directory"));
+    assert!(!dir.join("data/logs/demo-jobs").exists() && !dir.join("logs").exists());
+}

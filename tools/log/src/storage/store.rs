@@ -72,7 +72,7 @@ pub fn other_user(dir: &Path) -> Option<u32> {
     (rustix::process::geteuid().is_root() && owner != 0).then_some(owner)
 }
 
-pub(crate) fn check_user(dir: &Path) -> Result<(), Failure> {
+pub fn check_user(dir: &Path) -> Result<(), Failure> {
     let Some(user) = other_user(dir) else { return Ok(()) };
     let quoted = |word: OsString| {
         let word = word.to_string_lossy().into_owned();

@@ -1,6 +1,6 @@
 //! Draws the run: free space with its lines above, what publishes met below.
 
-use crate::run::{Row, Told};
+use super::run::{Row, Told};
 use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
