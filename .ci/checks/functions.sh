@@ -26,6 +26,21 @@ image_sources() {
     cargo tree --locked --manifest-path "$copy/tools/plimsoll/Cargo.toml" --depth 0
 }
 
+# What the README's first commands need to build.
+first_builds() {
+    local line tree=(cargo tree --locked --edges "normal,build" --prefix none)
+    for line in '-p plimsoll-log -- demo' '-p plimsoll-command --no-default-features -- serve'; do
+        grep -qF "cargo run $line" README.md
+    done
+    "${tree[@]}" -p plimsoll-log >"$SCRATCH/engine"
+    "${tree[@]}" -p plimsoll-command --no-default-features >"$SCRATCH/trial"
+    # The crate cc compiles C, and Luau is written in C++.
+    if grep -E '^(plimsoll-broker|cc )' "$SCRATCH/engine" || grep -E '^(mlua|luau)' "$SCRATCH/trial"; then
+        echo "a first command needs those crates"
+        return 1
+    fi
+}
+
 # The README's command. A test that hangs must fail here and not at the end of the machine's time.
 first_tier() {
     timeout --kill-after=30 1800 cargo test --workspace --no-fail-fast

@@ -1,9 +1,13 @@
 //! What `serve` prints when it serves: where, over which disks, and how to try it.
 
 use crate::output::numbers::size;
-use crate::output::{BOLD, styled};
+use crate::output::{BOLD, ODD, styled};
 use plimsoll::pressure::DiskReading;
 use serde_json::{Value, json};
+
+/// Debug assertions mark the builds that are not for release. Cargo does not tell the code its level of optimisation.
+const IS_DEBUG: bool = cfg!(debug_assertions);
+const DEBUG_BUILD: &str = "a debug build, not for production or for measuring";
 
 /// For programs.
 pub(crate) fn as_json(urls: &[String], disks: &[DiskReading], node: Option<u32>) -> String {
@@ -11,6 +15,9 @@ pub(crate) fn as_json(urls: &[String], disks: &[DiskReading], node: Option<u32>)
     let mut all = json!({ "url": urls.first(), "urls": urls, "data": disks });
     if let Some(node) = node {
         all["node"] = node.into();
+    }
+    if IS_DEBUG {
+        all["warning"] = DEBUG_BUILD.into();
     }
     all.to_string()
 }
@@ -24,6 +31,7 @@ pub(crate) fn as_text(
 ) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let mut lines = vec![styled(BOLD, format_args!("Plimsoll {version} at {}", urls.join(", ")))];
+    lines.extend(IS_DEBUG.then(|| format!("  note   {}", styled(ODD, DEBUG_BUILD))));
     lines.extend(disks.iter().flat_map(disk_text));
     lines.extend(node.map(|node| format!("  node   {node} of its cluster")));
     lines.extend(urls.first().map(|url| format!("  watch  {url}/ui/")));

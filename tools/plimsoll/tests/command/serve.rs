@@ -115,6 +115,20 @@ fn a_start_after_a_crash_says_what_it_recovered_and_an_orderly_end_has_no_warnin
 }
 
 #[test]
+fn only_a_debug_build_says_that_it_is_not_for_production() {
+    for format in ["", "--json"] {
+        let dir = Dir::new();
+        let (child, mut told) = serve(format, &dir.data());
+        let mut text = line(&mut told);
+        signal(&child, Signal::SIGTERM);
+        finish(child).exits(0);
+        told.read_to_string(&mut text).unwrap();
+        let warns = text.contains("not for production or for measuring");
+        assert_eq!(warns, cfg!(debug_assertions), "{text}");
+    }
+}
+
+#[test]
 fn the_examples_are_for_terminals_and_for_those_who_ask() {
     let dir = Dir::new();
     let (child, mut told) = serve("", &dir.data());
