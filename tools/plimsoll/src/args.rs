@@ -2,6 +2,7 @@
 
 use crate::manual;
 use crate::output::failure::Failure;
+use crate::output::styled;
 use crate::remote::{
     amqp, backup, cluster, definitions, forward, queue, schedule, throttle, token, top,
 };
@@ -10,7 +11,18 @@ use crate::serve::{ready, settings};
 use crate::storage::{checks, pressure};
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 
-const EXIT_CODES: &str = "\
+/// The commands by who needs them. The tests of releases find them by the first word of these headings.
+const GROUPS: [(&str, &str); 5] = [
+    ("Commands to run a broker:", "serve settings ready top cluster token backup definitions"),
+    ("Commands for applications and their jobs:", "queue schedule throttle forward amqp"),
+    ("Commands to check a data directory or a disk:", "pressure verify repair inspect pool bench"),
+    ("Commands for the logs of an embedded engine:", "append read logs truncate delete"),
+    ("Commands for your shell:", "completions man help"),
+];
+
+const AFTER_HELP: &str = "\
+Workers in Python or Node are run by `plimsoll-worker`, which comes with the client's package.
+
 Exit codes:
   0   fine
   1   damage found: bytes that were known durable cannot be read;
@@ -29,9 +41,11 @@ Examples:
   seq 1000 | plimsoll append /var/lib/plimsoll numbers
   plimsoll read /var/lib/plimsoll numbers --from 990";
 
+const WIDTH: usize = 100;
+
 /// Serve durable work queues over HTTP; append to, read, inspect, verify and repair the logs of a data directory.
 #[derive(Debug, Parser)]
-#[command(name = "plimsoll", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "plimsoll", version, after_help = AFTER_HELP, max_term_width = WIDTH)]
 pub(crate) struct Cli {
     /// Write JSON: one value, or a line for each record, batch or finding
     #[arg(long, global = true)]
@@ -77,7 +91,31 @@ impl Cli {
                 of.subcommand_matches("queue").and_then(ArgMatches::subcommand_name) == Some("ack")
             })
         };
-        Self::try_parse_from(if escaped != given && is_ack() { &escaped } else { &given })
+        let words = if escaped != given && is_ack() { &escaped } else { &given };
+        // Only help needs the groups, so other runs do not pay for them.
+        Self::try_parse_from(words)
+            .map_err(|error| Self::grouped().try_get_matches_from(words).err().unwrap_or(error))
+    }
+
+    /// The command line, with [`GROUPS`] in its help. Clap has only one heading for all subcommands.
+    fn grouped() -> clap::Command {
+        let mut all = Self::command();
+        all.build();
+        let bold = all.get_styles().get_header();
+        let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+        for (heading, names) in GROUPS {
+            let members = names.split(' ').filter_map(|name| all.find_subcommand(name)).enumerate();
+            let group = clap::Command::new("")
+                .subcommands(members.map(|(place, member)| member.clone().display_order(place)));
+            let mut group = group
+                .disable_help_subcommand(true)
+                .max_term_width(WIDTH)
+                .help_template("{subcommands}");
+            let (heading, list) = (styled(*bold, heading), group.render_help());
+            template += &format!("{heading}\n{}\n", list.ansi());
+        }
+        template += &format!("{}\n{{options}}{{after-help}}", styled(*bold, "Options:"));
+        Self::command().help_template(template)
     }
 
     /// Runs the subcommand.
@@ -102,6 +140,21 @@ impl Cli {
             Command::Bench(bench) => bench.run(self.json),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(_) => manual::print(Self::command()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_lists_each_command_once_in_a_group() {
+        let mut command = Cli::grouped();
+        let help = command.render_help().to_string();
+        let (groups, _) = help.split_once("\nOptions:").unwrap();
+        for name in command.get_subcommands().map(clap::Command::get_name) {
+            assert_eq!(groups.matches(&format!("\n  {name}  ")).count(), 1, "{name}: {help}");
         }
     }
 }

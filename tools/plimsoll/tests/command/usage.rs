@@ -48,6 +48,17 @@ fn help_is_complete_and_has_an_example_each() {
 }
 
 #[test]
+fn each_way_to_help_groups_the_commands_and_names_the_worker() {
+    for (line, code) in [("--help", 0), ("-h", 0), ("help", 0), ("", 2)] {
+        let told = run(line, Path::new("")).exits(code);
+        let help = format!("{}{}", told.text(), told.stderr);
+        for text in ["Commands to run a broker:\n  serve ", "jobs:\n  queue ", "plimsoll-worker"] {
+            assert!(help.contains(text), "{line}: {help}");
+        }
+    }
+}
+
+#[test]
 fn help_of_what_is_done_with_queues_has_an_example_each() {
     let path = Path::new("");
     let all = run("queue --help", path).exits(0);

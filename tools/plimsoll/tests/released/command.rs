@@ -85,7 +85,8 @@ fn described(words: &[String], all: &mut BTreeSet<String>) {
             (word.trim_matches(['[', ']', '<', '>', '.']), word.ends_with("..."));
         all.insert(format!("{name}, {place}: {argument}{}", if more { "..." } else { "" }));
     }
-    for entry in entries(&help, "Commands:") {
+    let headings = help.lines().filter(|line| line.starts_with("Commands") && line.ends_with(':'));
+    for entry in headings.flat_map(|heading| entries(&help, heading)) {
         let word = entry.split_whitespace().next().unwrap();
         if word != "help" {
             described(&[words, &[word.to_owned()]].concat(), all);
