@@ -174,6 +174,23 @@ append_and_read() {
     echo "read back what was appended: 2 x $(wc -l <"$text") lines"
 }
 
+# Each file of a release has its checksum and both licences.
+release_files() {
+    local file names
+    scripts/make-release.sh "$SCRATCH/release"
+    cd "$SCRATCH/release" || return
+    sha256sum --check --quiet SHA256SUMS
+    for file in *.crate *.tar.gz *.tgz *.whl; do
+        if [[ $file == *.whl ]]; then names=$(python3 -m zipfile --list "$file"); else names=$(tar -tf "$file"); fi
+        [[ $names == *LICENSE-MIT* && $names == *LICENSE-APACHE* ]] || { echo "$file lacks a licence" && false; }
+    done
+    names=$(tar -tf plimsoll-[0-9]*.crate)
+    if grep -E '^[^/]*/(\.ci|broker|clients|packaging|scripts|tools)/' <<<"$names"; then
+        echo "those files are not the engine's"
+        return 1
+    fi
+}
+
 # cargo_fuzz COMMAND ARGUMENTS…
 cargo_fuzz() {
     .ci/checks/install-cargo-tools.sh cargo-fuzz

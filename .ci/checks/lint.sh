@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lints the Python, JavaScript, TypeScript and shell files that .ci/lint-exempt.txt does not list, and checks the types of those
 # that are not tests. Needs git, python3, node 20.19, and at first the registries of pip, npm and Debian for its tools.
+# With micromamba it also checks the workflows for GitHub.
 source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 cd "$ROOT"
 readonly LIST=.ci/lint-exempt.txt NODE_TOOLS=$ROOT/tools/lint/node_modules
@@ -80,4 +81,9 @@ print(json.dumps({"compilerOptions": options, "files": [os.path.abspath(file) fo
         --typeRoots "$NODE_TOOLS/@types" --types node
 }
 check javascript_source check_types
+if conda_tools actionlint actionlint; then
+    actionlint .github/workflows/*.yml || code=1
+else
+    skipped "the workflows for GitHub: actionlint needs micromamba, and conda-forge"
+fi
 ((code == 0)) || fail "see the findings above"
