@@ -12,11 +12,19 @@ declare -A lanes=() GROUP_PATHS=() hashes=()
 trap 'kill -- "${lanes[@]/#/-}" 2>/dev/null || true; rm -rf "$SCRATCH"' EXIT
 # The group whose steps are running.
 group=
+# The part of a full run that is asked for, and those that the current steps belong to. A step that names none belongs to all.
+chosen_part=
+in_parts=
+
+is_chosen() {
+    [[ -z $chosen_part || -z $in_parts || " $in_parts " == *" $chosen_part "* ]]
+}
 
 # step NAME COMMAND…: runs it, says how long it took, and counts it.
 step() {
     local name=${group:+$group: }$1 begin=$SECONDS times=$SCRATCH/times-$BASHPID TIMEFORMAT='%0U %0S' code result user system
     shift
+    is_chosen || return 0
     if [[ -n ${listing:-} ]]; then
         echo "$name"
         return
@@ -86,6 +94,7 @@ has_changed() {
 # run_group NAME: notes it as passed if all its steps ran and passed, and its files are still those of the start.
 run_group() {
     local group=$1
+    is_chosen || return 0
     "$1_group"
     [[ -z ${listing:-} && $(hash_of "$1") == "${hashes[$1]}" ]] || return 0
     (($(grep -c " s  $1: .*: ok$" "$SCRATCH/summary") == $(listing=1 "$1_group" | wc -l))) || return 0

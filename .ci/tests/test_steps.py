@@ -1,6 +1,7 @@
 """The rules of steps.sh, in a small repository: what fails a run, and when a group runs."""
 
 import os
+import re
 import subprocess
 import tempfile
 import unittest
@@ -66,6 +67,22 @@ class Steps(unittest.TestCase):
         script = "check() { true; }" + GATE
         self.assertIn(": 1\n  long\n", self.steps(script).stdout)
         self.assertIn(": 3\n  part: first\n  part: second\n  long\n", self.steps(script).stdout)
+
+    def test_a_part_runs_its_own_steps_and_notes_no_other_group(self):
+        script = "check() { true; }" + GATE.split("leave_out")[0] + "chosen_part=a; step all true; in_parts=b full; "
+        done = self.steps(script + "lane() { step own true; }; in_parts='b a' start lane; finish lane")
+        self.assertEqual(re.findall("^=== (.*)", done.stdout, re.MULTILINE), ["all", "own", "summary"])
+        self.assertTrue(self.runs_group())
+
+    def test_the_parts_together_are_the_full_run(self):
+        run = STEPS.with_name("run")
+        parts = re.search(r"^readonly PARTS=\((.*)\)", run.read_text(), re.MULTILINE)[1].split()
+        whole = subprocess.check_output([run, "list"], text=True).splitlines()
+        each = [subprocess.check_output([run, "list", part], text=True).splitlines() for part in parts]
+        names = [name for steps in each for name in steps]
+        self.assertEqual(set(names), set(whole))
+        repeated = {name for name in names if names.count(name) > 1 and not name.startswith("build ")}
+        self.assertEqual(repeated, {"toolchain", "system packages"})
 
 
 if __name__ == "__main__":
