@@ -11,7 +11,7 @@ use crate::nodes::Question;
 use crate::queues::Queues;
 use crate::server::stopped;
 use pass::{Unmoved, Work};
-use plimsoll_broker_core::api::Receive;
+use plimsoll_broker_core::api::{Receive, Seq};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::EventKind;
 use serde::{Deserialize, Serialize};
@@ -126,10 +126,7 @@ impl Queues {
             };
             let has_failed =
                 self.own.receive(name, ask, None).await.is_err_and(|of| is_passing(&of));
-            wake(self, name, Work { from: 0, retries: false });
-            while self.dead_letters.letters(name) == Letters::Moving {
-                sleep(POLL).await;
-            }
+            self.move_letters(name, 0).await;
             if has_failed || !self.service.leads(name) {
                 Letters::Waiting
             } else {
@@ -137,6 +134,19 @@ impl Queues {
             }
         };
         timeout(AGAIN, moved).await.unwrap_or(Letters::Moving)
+    }
+
+    /// Waits for about a second for a queue's letters from this message on, if this node moves them. True if that has ended.
+    pub(crate) async fn await_letters(self: &Arc<Self>, name: &QueueName, from: Seq) -> bool {
+        let is_mover = self.has_letters(name) && self.service.leads(name);
+        is_mover && timeout(AGAIN, self.move_letters(name, from.0)).await.is_ok()
+    }
+
+    async fn move_letters(self: &Arc<Self>, name: &QueueName, from: u64) {
+        wake(self, name, Work { from, retries: false });
+        while self.dead_letters.letters(name) == Letters::Moving {
+            sleep(POLL).await;
+        }
     }
 }
 

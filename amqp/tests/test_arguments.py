@@ -81,6 +81,15 @@ class Arguments(Case):
             self.assertEqual([(of.headers["x-first-death-reason"], body) for _, of, body in got], [("maxlen", of) for of in letters])
             self.assertEqual(drain(publisher, overflow), kept)
 
+    def test_a_get_sees_the_dead_letters_of_its_channels_rejections(self):
+        channel = self.channel("letters")
+        channel.queue_declare("jobs", durable=True, arguments=letters_to("letters"))
+        for count in [1, 10] * 5:
+            self.fill(channel, "jobs", count)
+            for _ in range(count):
+                channel.basic_nack(take(channel, "jobs")[0].delivery_tag, requeue=False)
+            self.assertEqual(drain(channel, "letters"), numbers(count))
+
     def test_a_full_queue_stops_no_other_of_a_fanout(self):
         channel, worker = self.channel("healthy", "jobs"), self.connect().channel()
         self.addCleanup(self.broker.program.close)

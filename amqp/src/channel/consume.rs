@@ -533,7 +533,15 @@ impl Channel {
             self.link.join_workers(&source.queue);
         }
         self.link.queues.touch(&source.queue);
-        let left = self.ready(&source.queue).await?.saturating_sub(1);
+        let mut ready = self.ready(&source.queue).await?;
+        // Clients look for a dead letter right after their rejection.
+        if let Some((queue, first)) =
+            self.unacked.rejected.take_if(|(queue, _)| ready == 0 && *queue != source.queue)
+            && self.link.queues.await_letters(&queue, first).await
+        {
+            ready = self.ready(&source.queue).await?;
+        }
+        let left = ready.saturating_sub(1);
         self.link.output.drained(UNREAD_MAX).await;
         let until = Instant::now() + MEMORY_WAIT;
         let fetched = loop {

@@ -62,6 +62,8 @@ pub(super) struct Unacked {
     failing_since: Option<Instant>,
     /// Those of the request under way.
     settling: Option<Arc<Outbox>>,
+    /// The stored queue of the last rejection, and its first rejected message that no `basic.get` has waited for.
+    pub(super) rejected: Option<(QueueName, Seq)>,
 }
 
 impl Unacked {
@@ -280,6 +282,12 @@ impl Channel {
         }
         if let Some(job) = delivery.job {
             self.link.worker.note_job(delivery.queue(), job, false);
+            if outcome == Outcome::Reject {
+                let earlier =
+                    self.unacked.rejected.take().filter(|(queue, _)| queue == delivery.queue());
+                let first = earlier.map_or(job, |(_, first)| first.min(job));
+                self.unacked.rejected = Some((delivery.queue().clone(), first));
+            }
         }
         let Delivery { claim, consumer, job, .. } = delivery;
         consumer.into_iter().for_each(|id| self.consumers.release(id));
