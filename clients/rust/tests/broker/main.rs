@@ -19,6 +19,7 @@ use plimsoll_client::{
 use serde_json::json;
 use served::{client_of, hard, losing_the_first_answer, recording};
 use std::time::{Duration, Instant};
+use testkit::asynchronous::until;
 use tokio::time::{sleep, timeout};
 
 const SOON: Duration = Duration::from_secs(10);
@@ -91,7 +92,8 @@ async fn cli_01_publishes_go_on_by_themselves_when_the_disk_has_space_again() {
     });
     // What frees space goes on meanwhile.
     queue.purge(true).await.unwrap();
-    sleep(Duration::from_millis(500)).await;
+    let classes = || served.broker.nodes()[0].stats().admission.classes;
+    until("a refusal", async || classes().iter().any(|class| class.refused != [0; 3])).await;
     assert!(!publish.is_finished());
     hard(&served, false);
     assert!(!timeout(SOON, publish).await.unwrap().unwrap().unwrap().duplicate);
@@ -180,22 +182,28 @@ async fn consumers_share_a_queue_and_every_message_is_done() {
     for at in 0..500 {
         publisher.send(at.to_string()).await;
     }
-    let consumers = (0..3).map(|at| {
+    let (acked, mut all_acked) = tokio::sync::mpsc::unbounded_channel();
+    let mut consumers = tokio::task::JoinSet::new();
+    for at in 0..3 {
         let mut messages = queue.subscribe().credit(20).consumer(format!("c{at}")).start();
-        tokio::spawn(async move {
-            let mut done = Vec::new();
-            while let Ok(next) = timeout(Duration::from_secs(2), messages.next()).await {
-                let delivery = next.unwrap().unwrap();
-                done.push(delivery.id);
+        let acked = acked.clone();
+        consumers.spawn(async move {
+            loop {
+                let delivery = messages.next().await.unwrap().unwrap();
+                let id = delivery.id;
                 delivery.ack().await.unwrap();
+                acked.send(id).unwrap();
             }
-            done
-        })
-    });
-    let mut done = Vec::new();
-    for consumer in consumers.collect::<Vec<_>>() {
-        done.extend(consumer.await.unwrap());
+        });
     }
+    let mut done = Vec::new();
+    while done.len() < 500 {
+        done.push(timeout(SOON, all_acked.recv()).await.unwrap().unwrap());
+    }
+    // So no copy is still to come.
+    let left = queue.show().await.unwrap().summary.messages;
+    assert_eq!((left.ready, left.in_flight, served.broker.stats().delivered), (0, 0, 500));
+    assert!(consumers.try_join_next().is_none(), "a consumer has failed");
     done.sort_unstable();
     assert!(done.iter().copied().eq(1..=500), "{done:?}");
     assert_eq!(publisher.flush().await.stored, 500);

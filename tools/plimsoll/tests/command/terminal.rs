@@ -2,6 +2,7 @@
 
 use crate::support;
 use crate::support::{Dir, command, feed, numbered, run, signal};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::pty::{OpenptyResult, Winsize, openpty};
 use std::fs::File;
 use std::io::{Read, Write};
@@ -16,7 +17,7 @@ fn terminal() -> (OwnedFd, File) {
 }
 
 /// All that is shown until the last process leaves the terminal, which the kernel tells as an error.
-fn shown(mut person: File) -> String {
+fn shown(mut person: impl Read) -> String {
     let (mut all, mut part) = (Vec::new(), [0; 4096]);
     while let Ok(read @ 1..) = person.read(&mut part) {
         all.extend_from_slice(&part[..read]);
@@ -52,7 +53,7 @@ fn a_table_has_colour_on_a_terminal_unless_that_is_not_wanted() {
 fn an_append_shows_its_progress_on_a_terminal_and_only_there() {
     let dir = Dir::new();
     for (options, expected) in [("", true), (" --confirm", false), (" --json", false)] {
-        let (terminal, person) = terminal();
+        let (terminal, mut person) = terminal();
         let mut command = command(&format!("append {{}} orders{options}"), &dir.data());
         command
             .env("TERM", "xterm-256color")
@@ -64,9 +65,21 @@ fn an_append_shows_its_progress_on_a_terminal_and_only_there() {
         drop(terminal);
         let mut stdin = child.stdin.take().unwrap();
         stdin.write_all(&numbered(1000)).unwrap();
-        std::thread::sleep(std::time::Duration::from_millis(700));
+        let mut early = Vec::new();
+        if expected {
+            fcntl(&person, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+            support::until("the progress", || {
+                // It ends with an error as soon as there is no more.
+                let _ = person.read_to_end(&mut early);
+                String::from_utf8_lossy(&early).contains("records/s")
+            });
+            fcntl(&person, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
+        } else {
+            // Time for what must not come. A slow machine cannot fail this.
+            std::thread::sleep(std::time::Duration::from_millis(700));
+        }
         drop(stdin);
-        let shown = shown(person);
+        let shown = shown(early.chain(person));
         assert!(child.wait().unwrap().success());
         assert_eq!(shown.contains("records/s"), expected, "{options}: {shown:?}");
         assert_eq!(shown.is_empty(), !expected, "{options}: {shown:?}");
