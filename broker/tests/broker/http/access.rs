@@ -1,9 +1,13 @@
 //! The life of tokens and sessions, failed logins, and proxies.
 
+use broker_tests::scene::Scene;
 use broker_tests::served::Served;
 use broker_tests::still::StillClock;
-use plimsoll_broker::access::Proxies;
+use plimsoll::clock::Clock;
+use plimsoll::{NewRecord, WriteClass};
+use plimsoll_broker::access::{Grant, Proxies, Right};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::catalogue::{AdminChange, Record};
 use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, Listener};
 use serde_json::json;
 use std::sync::Arc;
@@ -263,4 +267,33 @@ async fn the_audit_log_says_which_token_acted_also_after_a_restart() {
     assert_eq!(Vec::from_iter(own.map(|of| of["action"].as_str().unwrap())), wanted);
     let hidden = served.ask_as(&tenant, "GET /audit", "").await;
     assert!(hidden.text().contains("purge") && !hidden.text().contains(&id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_tokens_make_room_for_new_ones() {
+    let mut scene = Scene::with(json!({}), |_| ()).await;
+    let lasting = || Grant::new([Right::Admin]);
+    // To create them one by one would take 10,000 syncs.
+    let stored = |nth: u32| {
+        let mut grant = lasting();
+        grant.expires_ms = (nth % 5_000 == 1).then(|| scene.clock.unix_millis() + 1_000);
+        let sha256 = format!("{nth:010}{}", "A".repeat(33));
+        let token = json!({ "sha256": sha256, "created_ms": 0, "grant": grant });
+        Record::Admin(AdminChange::Token(serde_json::from_value(token).unwrap())).encode()
+    };
+    let (node, log) = scene.open("broker/catalogue").await;
+    for some in Vec::from_iter((0..10_000).map(stored)).chunks(100) {
+        let records = Vec::from_iter(some.iter().map(|record| NewRecord::new(record)));
+        log.publish(WriteClass::Coordination, &records).unwrap();
+    }
+    node.close().unwrap();
+    scene.crash().await;
+    assert!(scene.broker.create_token(lasting()).await.is_err());
+    scene.clock.advance(Duration::from_secs(1));
+    for has_room in [true, true, false] {
+        assert_eq!(scene.broker.create_token(lasting()).await.is_ok(), has_room);
+    }
+    let tokens = scene.broker.tokens();
+    assert_eq!(tokens.iter().filter(|token| token.grant == lasting()).count(), 10_000);
+    assert_eq!(tokens.len(), 10_000);
 }

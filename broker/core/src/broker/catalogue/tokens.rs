@@ -1,6 +1,6 @@
 //! Tokens are created and revoked in the catalogue, which takes records on a full disk too.
 
-use super::{Store, Unchanged};
+use super::{Keeper, Store, Unchanged};
 use crate::access::{Digest, Grant, Keyring, Right, Secret, Token};
 use crate::api::Fault;
 use crate::audit::Action;
@@ -47,9 +47,14 @@ impl Store {
             let why = "the first token needs the right admin, or nobody could create a second one";
             return Err(Fault::Invalid(why.into()).into());
         }
-        if keeper.catalogue.admin().tokens.len() >= TOKENS_MAX {
-            let why = format!("there are {TOKENS_MAX} tokens, and no more are allowed");
-            return Err(Fault::Invalid(why.into()).into());
+        let tokens = &keeper.catalogue.admin().tokens;
+        if tokens.len() >= TOKENS_MAX {
+            let ends = tokens.values().filter_map(|old| Some((old.grant.expires_ms?, old.sha256)));
+            let Some((_, expired)) = ends.min().filter(|(end, _)| *end <= created_ms) else {
+                let why = format!("there are {TOKENS_MAX} valid tokens, and no more are allowed");
+                return Err(Fault::Invalid(why.into()).into());
+            };
+            self.remove_token(&mut keeper, expired, "removed: it has expired").await?;
         }
         let secret = Secret::random(PREFIX)?;
         let token = Token { sha256: secret.digest(), created_ms, grant };
@@ -68,10 +73,20 @@ impl Store {
         let mut keeper = self.current().await?;
         let found = Digest::find(&keeper.catalogue.admin().tokens, &id);
         let Some(token) = found.cloned() else { return Ok(None) };
-        let record = Record::Admin(AdminChange::Revoke(token.sha256));
-        self.write(&mut keeper, &record).await?;
-        self.keyring.remove(&token.sha256);
-        self.audit.note(Action::Token, None, &format!("{id} revoked"));
+        self.remove_token(&mut keeper, token.sha256, "revoked").await?;
         Ok(Some(token))
+    }
+
+    async fn remove_token(
+        &self,
+        keeper: &mut Keeper,
+        digest: Digest,
+        how: &str,
+    ) -> Result<(), Unchanged> {
+        self.write(keeper, &Record::Admin(AdminChange::Revoke(digest))).await?;
+        self.keyring.revoke(&digest.id());
+        self.keyring.remove(&digest);
+        self.audit.note(Action::Token, None, &format!("{} {how}", digest.id()));
+        Ok(())
     }
 }
