@@ -3,10 +3,17 @@
 use crate::time::start;
 use crate::time::ttl::{clock, counts};
 use broker_tests::common::{ack, ask, message, name, receive, text};
+use broker_tests::scene::{DAY, Scene};
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, QueueSettings, Settled};
-use plimsoll_broker::broker::Broker;
+use plimsoll::Offset;
+use plimsoll_broker::api::{
+    Band, Fault, NewMessage, NoMessages, QueueId, QueueSettings, Seq, Settled, Turn, Verb,
+};
+use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
 use plimsoll_broker::name::QueueName;
+use plimsoll_broker::state;
+use serde_json::json;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -171,4 +178,47 @@ async fn q8_one_long_delay_does_not_keep_the_files_of_short_ones() {
     };
     assert_eq!((text(&got), got.message.seq.0), ("tomorrow", first), "its number stays");
     broker.stop().await;
+}
+
+/// More than the retries that hold a queue up on a full disk.
+const REMINDERS: u32 = 110_000;
+
+#[test]
+fn delayed_messages_that_were_relocated_do_not_count_as_retries() {
+    let (queue, at) = (QueueId(1), Stamp { boot: 1, boot_ms: 0, wall_ms: 0 });
+    let mut shard = state::Shard::new();
+    shard.add(queue, &QueueSettings::default());
+    let reminder = |nth: u32| {
+        let place = Place { band: Band::DEFAULT.by(Turn::Due), offset: Offset(nth.into()) };
+        let id = DeliveryId { seq: Seq(u64::from(nth) + 1), place, attempt: 0 };
+        (DeliveredItem { id, bytes: 6 }, 86_400_000)
+    };
+    let (items, next_seq) = ((0..REMINDERS).map(reminder).collect(), Seq(u64::from(REMINDERS) + 1));
+    shard.apply(&Event::PutOff { queue, at, next_seq, items }, &at.into());
+    let state = shard.queue(queue).unwrap();
+    assert_eq!((state.counts().delayed, state.is_held_up()), (REMINDERS.into(), false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn reminders_between_jobs_that_are_done_stop_no_delivery() {
+    let large_files = |options: &mut BrokerOptions| options.node.segment_size = 8 << 20;
+    let mut scene = Scene::with(json!({ "max_delayed": 0 }), large_files).await;
+    let mut batch = vec![late("remind", 30 * DAY); 100];
+    batch.push(late(&"x".repeat(200_000), SECOND));
+    for _ in 0..REMINDERS / 100 {
+        scene.publish_all(batch.clone()).await;
+    }
+    let counts = async || scene.broker.show(&scene.queue).await.unwrap().summary.counts;
+    let are_relocated = async || {
+        scene.settle(Verb::Ack, &scene.take(32).await).await;
+        scene.broker.show(&scene.queue).await.unwrap().bytes_on_disk <= 16 << 20
+    };
+    scene.until(SECOND / 10, are_relocated).await;
+    assert_eq!(counts().await.delayed, u64::from(REMINDERS));
+    for _ in 0..2 {
+        scene.publish("now").await;
+        assert_eq!(scene.all().await, "now");
+        scene.crash().await;
+    }
 }
