@@ -35,7 +35,8 @@ pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{
-    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room, check_size,
+    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
+    check_size,
 };
 
 use crate::task::{on_other_thread, spawn};
@@ -47,7 +48,7 @@ use observe::Observer;
 use publish::Publishes;
 use reclaim::Reclaimer;
 use route::Done;
-use shard::{Mode, Shard};
+use shard::{Mode, Pass, Shard, TICK};
 use std::pin::pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -55,8 +56,6 @@ use timetable::Timetables;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// How often an owner looks at leases, waits that are over, and what can be freed.
-const TICK: Duration = Duration::from_millis(25);
 /// How many commands are taken before what they staged is driven.
 const COMMANDS_A_TURN: usize = 128;
 
@@ -72,8 +71,8 @@ pub(crate) struct Owner {
     timetables: Timetables,
     /// Who waits for its end; nobody if another node takes over.
     stopped: Option<oneshot::Sender<()>>,
-    /// When resting queues are looked at.
-    resting_at: Duration,
+    /// Over the queues that may have something to free.
+    freeing: Pass,
     /// A command that takes long. It is the last of its turn.
     long: Option<Command>,
 }
@@ -114,7 +113,7 @@ impl Owner {
             inbox,
             shard,
             stopped: None,
-            resting_at: Duration::ZERO,
+            freeing: Pass::default(),
             long: None,
         };
         owner.start();
@@ -190,7 +189,7 @@ impl Owner {
                 .await;
             }
             self.publishes.catch_up(&mut self.shard, &mut self.deliveries);
-            self.tick();
+            let was_full = self.tick();
             if self.reclaimer.is_snapshot_due() {
                 self.reclaimer.try_snapshot(&mut self.shard).await;
             }
@@ -200,6 +199,10 @@ impl Owner {
             }
             if self.ended() {
                 return self.leave();
+            }
+            if was_full {
+                // Otherwise the ticks of all shards keep the runtime so busy that it seldom looks at its sockets.
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -219,7 +222,7 @@ impl Owner {
     /// Nothing happens here by time alone, for now: an owner without work does not wake up forty times a second.
     fn is_idle(&self) -> bool {
         self.shard.mode == Mode::Running
-            && self.shard.watched.is_empty()
+            && !self.shard.watched.is_any_awake()
             && self.shard.dirty.is_empty()
             && !self.reclaimer.is_under_way()
             && self.shard.stopping.is_none()

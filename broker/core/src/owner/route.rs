@@ -208,12 +208,16 @@ impl Owner {
             let _ = answer.send(Err(fault));
             return;
         }
+        let is_immediate = ask.wait.is_zero();
         let Some(now) = deliveries.join(shard, queue, ask, credit, declaration, answer) else {
             return;
         };
         publishes.dispatch(shard, deliveries, queue);
         too_late.inspect(|declaration| drop(deliveries.declare_set(shard, queue, declaration)));
-        deliveries.end_waits(shard, queue, now);
+        // That looks at all who wait, and a tick does it for the others.
+        if is_immediate {
+            deliveries.end_waits(shard, queue, now);
+        }
     }
 
     fn throttle(&mut self, queue: QueueId, command: ThrottleCommand) {

@@ -38,7 +38,7 @@ impl Queue {
 
     /// When anything is to happen by time alone, in the boot clock's milliseconds.
     pub(super) fn next_look(&self) -> Option<u64> {
-        let expiry = Some(self.next_expiry()).filter(|at| *at < NEVER);
+        let expiry = Some(self.next_expiry()).filter(|at| *at < NEVER && !self.is_sweeping);
         self.next_change().into_iter().chain(expiry).min()
     }
 

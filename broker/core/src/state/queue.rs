@@ -113,6 +113,8 @@ pub struct Queue {
     pub(super) paused: bool,
     /// See [`Shard::still`](super::Shard::still).
     pub(super) still: bool,
+    /// Its expired messages are being looked for, so they do not make it due.
+    pub(crate) is_sweeping: bool,
     pub(super) next_seq: u64,
     pub(super) bands: BTreeMap<Band, BandState>,
     pub(super) unordered: BTreeMap<Band, Unordered>,

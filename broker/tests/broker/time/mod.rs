@@ -6,6 +6,7 @@ mod retention;
 mod retries;
 mod schedules;
 mod throttles;
+mod ticks;
 mod ttl;
 
 use broker_tests::common::options;

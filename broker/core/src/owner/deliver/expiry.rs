@@ -74,9 +74,7 @@ impl Deliveries {
         if places.is_empty() {
             return false;
         }
-        if let Some(own) = self.queues.get_mut(&queue) {
-            own.sweeping = true;
-        }
+        self.set_sweeping(shard, queue, true);
         let time = shard.time.clone();
         let keeps_outcomes = shard.keeps_outcomes(queue);
         let work = shard.block(move || {
@@ -87,6 +85,18 @@ impl Deliveries {
         });
         shard.spawn(async move { Done::Swept(queue, work.await.unwrap_or_default()) });
         true
+    }
+
+    /// None if the queue is gone.
+    fn set_sweeping(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        is_on: bool,
+    ) -> Option<()> {
+        self.queues.get_mut(&queue)?.sweeping = is_on;
+        shard.state.queue_mut(queue)?.is_sweeping = is_on;
+        Some(())
     }
 
     /// Removes expired messages, each named by number, place and size.
@@ -134,10 +144,8 @@ impl Deliveries {
         queue: QueueId,
         mut swept: Swept,
     ) -> FollowUp {
-        let Some(own) = self.queues.get_mut(&queue) else { return FollowUp::Nothing };
-        own.sweeping = false;
         // A shard that is loaded again finds them again.
-        if shard.mode != Mode::Running {
+        if self.set_sweeping(shard, queue, false).is_none() || shard.mode != Mode::Running {
             return FollowUp::Nothing;
         }
         shard.add_excerpts(swept.excerpts);
@@ -147,6 +155,8 @@ impl Deliveries {
         if let Some(mut state) = shard.state.queue_mut(queue) {
             swept.alive.iter().for_each(|(place, until)| state.set_expiry(*place, *until));
         }
+        // The next tick learns when it is due again.
+        shard.watched.insert(queue);
         FollowUp::AfterSweep(queue)
     }
 }

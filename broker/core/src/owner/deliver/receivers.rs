@@ -81,6 +81,9 @@ impl Receivers {
         self.note_consumer(name, now);
         self.last = Some(now);
         if self.waiting.len() >= WAITING_MAX {
+            self.waiting.retain(|waiter| !waiter.answer.is_closed());
+        }
+        if self.waiting.len() >= WAITING_MAX {
             let why = "too many receivers wait for this queue";
             let _ = answer.send(Err(Fault::Unavailable(why.into())));
             return;
@@ -130,21 +133,28 @@ impl Receivers {
         }
     }
 
-    /// Remembers who asked; of too many, whoever asked last the longest time ago is forgotten.
+    /// Remembers who asked; of too many, those that asked last the longest time ago are forgotten.
     fn note_consumer(&mut self, name: Option<String>, now: Duration) {
         if self.consumers.len() >= CONSUMERS_MAX && !self.consumers.contains_key(&name) {
-            let oldest = self.consumers.iter().min_by_key(|(_, last)| **last);
-            if let Some(name) = oldest.map(|(name, _)| name.clone()) {
+            // Several at once, or each receive of thousands of consumers would search them all.
+            let mut all = Vec::from_iter(self.consumers.iter().map(|(name, last)| (*last, name)));
+            let (oldest, ..) = all.select_nth_unstable(CONSUMERS_MAX / 16);
+            for name in Vec::from_iter(oldest.iter().map(|(_, name)| (*name).clone())) {
                 self.consumers.remove(&name);
             }
         }
         self.consumers.insert(name, now);
     }
 
+    /// Those that wait, without those that have left. No tick takes these out while the queue rests.
+    fn present(&self) -> impl Iterator<Item = &Waiter> {
+        self.waiting.iter().filter(|waiter| !waiter.answer.is_closed())
+    }
+
     /// Each consumer that asked lately, when that was, and how many receives of it wait.
     pub(super) fn consumers(&self) -> impl Iterator<Item = (Option<&str>, Duration, u64)> {
         self.consumers.iter().map(|(name, last)| {
-            let own = self.waiting.iter().filter(|waiter| {
+            let own = self.present().filter(|waiter| {
                 waiter.ask.consumer.as_ref().map(ConsumerName::as_str) == name.as_deref()
             });
             (name.as_deref(), *last, own.count() as u64)
@@ -154,12 +164,12 @@ impl Receivers {
     /// How many consumers wait, or have asked a moment ago, at least.
     pub(super) fn at_work(&self, now: Duration) -> usize {
         let lately = self.consumers.values().filter(|last| now.saturating_sub(**last) < AT_WORK);
-        lately.count().max(self.waiting.len())
+        lately.count().max(self.present().count())
     }
 
     /// The sessions of those that wait.
     pub(super) fn sessions(&self) -> impl Iterator<Item = &str> {
-        self.waiting.iter().filter_map(|waiter| Some(&*waiter.declaration.as_ref()?.session))
+        self.present().filter_map(|waiter| Some(&*waiter.declaration.as_ref()?.session))
     }
 
     pub(super) fn asks(&self) -> impl Iterator<Item = &Receive> {
@@ -194,17 +204,21 @@ impl Receivers {
         if self.waiting.iter().all(|waiter| waiter.until > now && !waiter.answer.is_closed()) {
             return VecDeque::new();
         }
-        let all = std::mem::take(&mut self.waiting).into_iter();
-        let (stay, late): (VecDeque<_>, VecDeque<_>) = all
-            .filter(|waiter| !waiter.answer.is_closed())
-            .partition(|waiter| waiter.until + grace > now);
-        self.waiting = stay;
+        self.waiting.retain(|waiter| !waiter.answer.is_closed());
+        let is_late = |waiter: &Waiter| waiter.until + grace <= now;
+        // Usually they are the first, and thousands behind them need not move.
+        let end = self.waiting.iter().rposition(is_late).map_or(0, |last| last + 1);
+        let (late, stay): (VecDeque<_>, VecDeque<_>) = self.waiting.drain(..end).partition(is_late);
+        stay.into_iter().rev().for_each(|waiter| self.waiting.push_front(waiter));
         late
     }
 
-    /// Somebody waits, and nobody's time is over.
-    pub(super) fn all_wait_on(&self, now: Duration) -> bool {
-        !self.waiting.is_empty() && self.waiting.iter().all(|waiter| waiter.until > now)
+    /// When the first wait ends. Without one, when a recent receiver is no longer expected.
+    fn next_change(&self, now: Duration) -> Option<Duration> {
+        let recent =
+            [self.last.map(|at| at + AHEAD_KEPT), self.expected.as_ref().map(|(_, at)| *at)];
+        let first_end = self.waiting.iter().map(|waiter| waiter.until).min();
+        first_end.or(recent.into_iter().flatten().filter(|at| *at > now).min())
     }
 
     /// Tells all that wait that they get nothing.
@@ -260,7 +274,7 @@ impl Deliveries {
     /// without credit.
     pub(crate) fn is_asked_for(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
         let mut waiting =
-            self.queues.get(&queue).into_iter().flat_map(|own| &own.receivers.waiting);
+            self.queues.get(&queue).into_iter().flat_map(|own| own.receivers.present());
         waiting.any(|of| {
             of.wanted() > 0
                 && !self.holds_suspect(shard, queue, of)
@@ -317,7 +331,7 @@ impl Deliveries {
 
     /// How many receives wait.
     pub(crate) fn waiting_receivers(&self, queue: QueueId) -> usize {
-        self.queues.get(&queue).map_or(0, |own| own.receivers.waiting())
+        self.queues.get(&queue).map_or(0, |own| own.receivers.present().count())
     }
 
     /// How many consumers wait, or have asked a moment ago, at least.
@@ -332,40 +346,29 @@ impl Deliveries {
         }
     }
 
-    /// Whether a queue is empty, and its receivers go on waiting. Of thousands of queues most are like that.
-    pub(crate) fn is_resting(
-        &self,
-        shard: &Shard<impl Sink>,
-        queue: QueueId,
-        now: Duration,
-    ) -> bool {
-        let is_empty = |state: &crate::state::Queue| {
-            let counts = state.counts();
-            counts.ready + counts.delayed + counts.in_flight == 0
-        };
-        self.queues.get(&queue).is_some_and(|of| of.receivers.all_wait_on(now))
-            && shard.state.queue(queue).is_some_and(is_empty)
-    }
-
-    /// Drops what was read ahead for nobody, and stops watching a queue in which nothing is to happen by itself.
-    pub(crate) fn forget_ahead(
-        &mut self,
-        shard: &mut Shard<impl Sink>,
-        queue: QueueId,
-        now: Duration,
-    ) {
+    /// Drops what was read ahead for nobody, and takes a queue from the ticks while they can do nothing for it.
+    pub(crate) fn let_rest(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId, now: Duration) {
         let (Some(runtime), Some(own), Some(state)) =
             (shard.queues.get_mut(&queue), self.queues.get_mut(&queue), shard.state.queue(queue))
         else {
-            shard.watched.remove(&queue);
-            return;
+            return shard.watched.remove(queue);
         };
-        if own.receivers.are_active(now) || runtime.failed.is_some() {
+        if runtime.failed.is_some() {
             return;
         }
-        own.forget_reads(runtime);
-        if state.next_deadline().is_none() {
-            shard.watched.remove(&queue);
+        let is_active = own.receivers.are_active(now);
+        if !is_active {
+            own.forget_reads(runtime);
+        }
+        // Nothing touches the queue when a throttle opens, memory is freed, a hold ends, or a read may be tried again.
+        let may_deliver = is_active && state.counts().ready > 0 && !state.paused();
+        let is_held = runtime.unreadable.is_some() || state.hold().is_some();
+        if may_deliver || is_held && (is_active || state.next_deadline().is_some()) {
+            return;
+        }
+        match own.receivers.next_change(now) {
+            Some(at) => shard.watched.rest(queue, at),
+            None => shard.watched.remove(queue),
         }
     }
 }

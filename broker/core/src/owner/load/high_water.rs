@@ -400,8 +400,13 @@ impl Loader {
     }
 
     /// Notes what logs hold that have gone on in another file.
-    pub(crate) fn note_ends(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
-        self.high_water.touched.extend(&shard.dirty);
+    pub(crate) fn note_ends(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        dirty: &[QueueId],
+        now: Duration,
+    ) {
+        self.high_water.touched.extend(dirty);
         if self.high_water.busy || now < self.high_water.again_at {
             return;
         }

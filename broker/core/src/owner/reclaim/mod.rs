@@ -98,11 +98,14 @@ impl Reclaimer {
         loader: &mut Loader,
         dead_letters: &DeadLetters,
         publishes: &Publishes,
+        mut dirty: Vec<QueueId>,
         now: Duration,
     ) {
         self.update_claim(shard);
-        self.truncation.sweep(shard, now);
-        self.free(shard, loader, dead_letters);
+        dirty.extend(self.truncation.sweep(shard, now));
+        dirty.sort_unstable();
+        dirty.dedup();
+        self.free(shard, loader, dead_letters, dirty);
         self.free_emptied(shard, loader, now);
         self.snapshot(shard);
         shard.unmoved.look_again();
@@ -113,8 +116,8 @@ impl Reclaimer {
     }
 
     /// The next tick may have something to free.
-    pub(super) const fn is_under_way(&self) -> bool {
-        self.snapshot.is_under_way()
+    pub(super) fn is_under_way(&self) -> bool {
+        self.snapshot.is_under_way() || self.truncation.is_sweeping()
     }
 
     /// Another node takes the shard over: its files do not count here any more.

@@ -9,11 +9,11 @@ use crate::api::{Band, QueueId};
 use crate::dedup::ENTRY_LEN;
 use crate::owner::dead::DeadLetters;
 use crate::owner::load::Loader;
-use crate::owner::shard::{Lane, Shard};
+use crate::owner::shard::{Lane, Pass, Shard};
 use crate::reserve::Class;
 use plimsoll::types::SizeClass;
 use plimsoll::{Level, Offset};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Truncations under way at once.
@@ -66,6 +66,7 @@ pub(super) struct Truncation {
     /// When these are looked at.
     emptied_at: Duration,
     sweep_at: Duration,
+    pass: Pass,
     was_short: bool,
     running: usize,
 }
@@ -82,16 +83,24 @@ impl Truncation {
     }
 
     /// While space runs short the engine seals large files, which can then be freed though nothing has happened in their queues.
-    pub(super) fn sweep(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
-        if now < self.sweep_at || planted!("sealed_files_not_freed") {
-            return;
-        }
-        let queues = u32::try_from(shard.queues.len()).unwrap_or(u32::MAX);
-        self.sweep_at = now + EMPTIED_EVERY.max(SWEEP_PAUSE * queues);
-        let is_short = shard.shared.account.is_short() || shard.shared.account.is_peer_short();
-        if std::mem::replace(&mut self.was_short, is_short) || is_short {
-            shard.dirty.extend(shard.queues.keys());
-        }
+    /// Gives the next queues to look at.
+    pub(super) fn sweep(&mut self, shard: &Shard<impl Sink>, now: Duration) -> Vec<QueueId> {
+        self.pass.next(|| {
+            if now < self.sweep_at || planted!("sealed_files_not_freed") {
+                return VecDeque::new();
+            }
+            let queues = u32::try_from(shard.queues.len()).unwrap_or(u32::MAX);
+            self.sweep_at = now + EMPTIED_EVERY.max(SWEEP_PAUSE * queues);
+            let is_short = shard.shared.account.is_short() || shard.shared.account.is_peer_short();
+            match std::mem::replace(&mut self.was_short, is_short) || is_short {
+                true => shard.queues.keys().copied().collect(),
+                false => VecDeque::new(),
+            }
+        })
+    }
+
+    pub(super) fn is_sweeping(&self) -> bool {
+        !self.pass.is_over()
     }
 
     /// Leaves a log alone until then.
@@ -118,13 +127,15 @@ impl Reclaimer {
         shard: &mut Shard<impl Sink>,
         loader: &mut Loader,
         dead_letters: &DeadLetters,
+        queues: Vec<QueueId>,
     ) {
         let (pushed, durable) = (shard.journal.pushed(), shard.journal.durable());
         let now = shard.time.elapsed();
         let mut again = BTreeSet::new();
         let worth_skipping = worth_skipping(shard);
         let is_peer_short = shard.shared.account.is_peer_short();
-        for queue in std::mem::take(&mut shard.dirty) {
+        for queue in queues {
+            shard.dirty.remove(&queue);
             let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
             else {
                 continue;
@@ -184,7 +195,7 @@ impl Reclaimer {
                 }
             }
         }
-        shard.dirty = again;
+        shard.dirty.extend(again);
     }
 
     /// Gives up the last files of logs that are empty and quiet. The engine puts a tiny one in the place of each, which keeps the next

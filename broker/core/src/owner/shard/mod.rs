@@ -22,6 +22,7 @@ mod shared;
 mod side_log;
 mod unmoved;
 mod volume;
+mod watched;
 
 pub(super) use amount::Amount;
 pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
@@ -47,6 +48,7 @@ pub(super) use side_log::{relocated_from, unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 pub(super) use volume::Volume;
 pub(crate) use volume::VolumeSize;
+pub(super) use watched::{Pass, TICK};
 
 use super::command::Tally;
 use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};
@@ -70,6 +72,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use watched::Watched;
 
 /// How long an owner that is to stop waits for its disk: one that hangs, or has no space for an event, must not keep the
 /// process.
@@ -132,8 +135,8 @@ pub(super) struct Shard<D> {
     pub(super) touched: BTreeSet<QueueId>,
     /// Left for the loop: logs that are to be opened.
     pub(super) unopened: Vec<(QueueId, Band)>,
-    /// Left for the ticks: queues with receivers that wait or with leases.
-    pub(super) watched: BTreeSet<QueueId>,
+    /// Left for the ticks: queues that have changed, or have receivers.
+    pub(super) watched: Watched,
     /// Left for the ticks: queues that may have something to free.
     pub(super) dirty: BTreeSet<QueueId>,
     /// Why schedules of a queue cannot publish, as of the last tick.
@@ -177,7 +180,7 @@ impl<D: Sink> Shard<D> {
             store,
             state,
             touched: queues.keys().copied().collect_tree(),
-            watched: queues.keys().copied().collect_tree(),
+            watched: Watched::new(queues.keys().copied().collect_tree()),
             queues,
             next_seq,
             journal: Journal::new(events, snapshot_at),
@@ -219,6 +222,7 @@ impl<D: Sink> Shard<D> {
             (new.totals, new.expected, new.pin) = (old.totals, old.expected, old.pin);
         }
         let old = std::mem::replace(&mut self.state, state);
+        self.watched = Watched::new(queues.keys().copied().collect_tree());
         self.queues = queues;
         // Numbers that were given out are not given out again, though what had them is not there.
         for (id, next) in next_seq {
@@ -263,7 +267,7 @@ impl<D: Sink> Shard<D> {
         self.shared.traces.forget(queue);
         self.excerpts.retain(|(of, _), _| *of != queue);
         self.next_seq.remove(&queue);
-        self.watched.remove(&queue);
+        self.watched.remove(queue);
         self.touched.remove(&queue);
         let runtime = self.queues.remove(&queue);
         if let Some(runtime) = &runtime {

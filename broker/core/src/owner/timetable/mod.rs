@@ -9,7 +9,7 @@ mod round;
 
 use super::command::ReplyTo;
 use super::publish::Sink;
-use super::shard::Shard;
+use super::shard::{Pass, Shard, TICK};
 use crate::api::{Fault, QueueId, Seq, Waits};
 use crate::audit::counted;
 use crate::name::QueueName;
@@ -33,6 +33,7 @@ pub(super) struct Timetables {
     next: BTreeMap<QueueId, BTreeMap<QueueName, u64>>,
     by_time: BTreeSet<(u64, QueueId, QueueName)>,
     busy: BTreeMap<QueueId, Busy>,
+    pass: Pass,
     /// No schedule that waits has got further.
     furthest_ms: u64,
     /// Not among the shard's work: a reload waits for that, and a publish may wait for the reload.
@@ -147,8 +148,12 @@ impl Timetables {
             self.next.entry(queue).or_default().remove(&name);
             self.busy.entry(queue).or_default().due.insert(name);
         }
-        for queue in Vec::from_iter(self.busy.keys().copied()) {
+        for queue in self.pass.next(|| self.busy.keys().copied().collect()) {
             self.advance(shard, queue);
+        }
+        if !self.pass.is_over() {
+            shard.next_tick = shard.next_tick.min(shard.time.elapsed() + TICK);
+            return;
         }
         let refused = self.busy.iter().filter_map(|(queue, busy)| Some((*queue, busy.refusal()?)));
         shard.refused_schedules = refused.collect_tree();

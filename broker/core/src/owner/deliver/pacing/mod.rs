@@ -19,7 +19,7 @@ use super::{Deliveries, Sink};
 use crate::api::{QueueId, Turn};
 use crate::boot::Time;
 use crate::event::{Event, ThrottleEvent};
-use crate::owner::shard::{KEYS_SEEN, Loaded, Shard};
+use crate::owner::shard::{KEYS_SEEN, Loaded, Pass, Shard, TICK};
 use crate::schedule::{Pick, Schedule};
 use crate::state::{Queue, QueueMut};
 use crate::throttle::{News, Restore, Rules};
@@ -42,6 +42,7 @@ pub(super) struct Paced {
     queues: BTreeSet<QueueId>,
     /// At least those of them that have a scheduler or a session.
     busy: BTreeSet<QueueId>,
+    pass: Pass,
     /// The last of the others that was looked at.
     last_idle: Option<QueueId>,
     /// The times of draws whose tokens may be pending, the oldest first.
@@ -67,16 +68,17 @@ impl Paced {
     }
 
     /// The queues to look at now.
-    fn next_round(&mut self) -> BTreeSet<QueueId> {
-        let after = self.last_idle.map_or(Bound::Unbounded, Bound::Excluded);
-        let in_turn = self.queues.range((after, Bound::Unbounded)).chain(&self.queues);
-        let mut round = BTreeSet::new();
-        for queue in in_turn.take(IDLE_AT_ONCE.min(self.queues.len())) {
-            round.insert(*self.last_idle.insert(*queue));
-        }
-        round.extend(self.busy.iter().filter(|queue| self.queues.contains(queue)));
-        self.busy.clear();
-        round
+    fn next_queues(&mut self) -> Vec<QueueId> {
+        let mut next = self.pass.next(|| {
+            let after = self.last_idle.map_or(Bound::Unbounded, Bound::Excluded);
+            let in_turn = self.queues.range((after, Bound::Unbounded)).chain(&self.queues);
+            for queue in in_turn.take(IDLE_AT_ONCE.min(self.queues.len())) {
+                self.busy.insert(*self.last_idle.insert(*queue));
+            }
+            self.busy.iter().copied().collect()
+        });
+        next.retain(|queue| self.busy.remove(queue) && self.queues.contains(queue));
+        next
     }
 }
 
@@ -305,13 +307,13 @@ impl Deliveries {
         if shard.store.lead().is_some() && !shard.state.history.is_empty() {
             shard.next_tick = shard.next_tick.min(self.paced.maintain_at);
         }
-        if !is_due {
+        if !is_due && self.paced.pass.is_over() {
             if self.paced.is_tidying {
                 self.tidy_buckets(shard);
             }
             return;
         }
-        for queue in self.paced.next_round() {
+        for queue in self.paced.next_queues() {
             self.lapse_sessions(shard, queue, now);
             let is_useless = self.scheduler(shard, queue).is_some_and(|(of, state)| {
                 let idle = now.saturating_sub(of.used_at);
@@ -332,6 +334,9 @@ impl Deliveries {
             if has_sessions || self.pacing(queue).is_some_and(|of| of.is_scheduling()) {
                 self.paced.busy.insert(queue);
             }
+        }
+        if !self.paced.pass.is_over() {
+            shard.next_tick = shard.next_tick.min(now + TICK);
         }
         self.shorten_stored_holds(shard);
         self.tidy_buckets(shard);
