@@ -40,6 +40,8 @@ const CONSUMERS_MAX: usize = 1_000;
 const CONSUMER: u64 = 10 << 10;
 /// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
 const WAIT: Duration = Duration::from_secs(10);
+/// The same without throttles on a single node, where asking again gains nothing and is all that an idle consumer costs.
+const LONG_WAIT: Duration = Duration::from_secs(60);
 
 /// A receive on another node is not dropped before it is so old. Its answer may be on its way, and would wait for the end of its leases.
 const ANSWER_WAIT: Duration = Duration::from_millis(100);
@@ -445,8 +447,9 @@ impl Channel {
         let free = usize::from(self.consumers.shared()).saturating_sub(self.consumers.hold);
         for (id, credit) in idle {
             let Some(consumer) = self.consumers.all.get_mut(&id) else { continue };
-            let (mut max, mut wait) =
-                (credit.min(self.link.queues.service.bounds().receive_max), WAIT);
+            let mut max = credit.min(self.link.queues.service.bounds().receive_max);
+            let is_plain = self.link.queues.node.is_none() && consumer.source.throttles.is_none();
+            let mut wait = if is_plain { LONG_WAIT } else { WAIT };
             // Queues with a backlog take turns. If all were asked at once, most of their deliveries would have to be undone.
             consumer.has_backlog &= is_shared;
             if consumer.has_backlog {

@@ -184,9 +184,12 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// How often a connection is looked at: often enough for its shortest timer, and at most once in 10 ms.
+    pub(super) fn shortest(&self) -> Duration {
+        self.header.min(self.idle).min(self.answer_idle).min(self.answer)
+    }
+
+    /// How often a busy connection is looked at: often enough for its shortest timer, and at most once in 10 ms.
     pub(super) fn tick(&self) -> Duration {
-        let shortest = self.header.min(self.idle).min(self.answer_idle);
-        (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
+        (self.shortest() / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
     }
 }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long the last connections get for their first requests, after the ports have closed.
 const LAST_REQUESTS: Duration = Duration::from_millis(500);
@@ -454,8 +454,7 @@ pub(super) async fn serve(
     });
     let mut connection =
         pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket.clone()), service));
-    let mut tick = interval(timers.tick());
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check = pin!(sleep(peer.next_check(timers)));
     let mut stopped = pin!(entry.common.stopped());
     let mut stopping = false;
     let mut ends: Option<Instant> = None;
@@ -475,7 +474,7 @@ pub(super) async fn serve(
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            _ = tick.tick() => match peer.verdict(timers) {
+            () = &mut check => match peer.verdict(timers) {
                 Verdict::Keep => {}
                 Verdict::Cut => return,
                 Verdict::End => match ends {
@@ -489,5 +488,6 @@ pub(super) async fn serve(
                 },
             }
         }
+        check.set(sleep(if ends.is_some() { timers.tick() } else { peer.next_check(timers) }));
     }
 }

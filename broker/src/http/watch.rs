@@ -183,6 +183,17 @@ impl Peer {
         self.lock().lingers
     }
 
+    /// For how long no timer can run out. So a connection that only waits is seldom woken.
+    pub(super) fn next_check(&self, timers: &Timers) -> Duration {
+        let state = self.lock();
+        if state.head_since.or(state.blocked_since).is_some() || !state.answers.is_empty() {
+            return timers.tick();
+        }
+        let limit = if state.served == 0 { timers.header } else { timers.idle };
+        let idle = if state.running == 0 { state.last.elapsed() } else { Duration::ZERO };
+        limit.saturating_sub(idle).min(timers.shortest()).max(timers.tick())
+    }
+
     /// What is to be done now.
     pub(super) fn verdict(&self, timers: &Timers) -> Verdict {
         let (state, now) = (self.lock(), Instant::now());
@@ -221,6 +232,19 @@ mod tests {
 
     async fn after(seconds: u64) {
         advance(Duration::from_secs(seconds)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_is_checked_only_when_a_timer_can_run_out() {
+        let (peer, timers) = peer();
+        let running = peer.request(false);
+        after(100).await;
+        assert_eq!(peer.next_check(&timers).as_secs(), 10);
+        drop(running);
+        after(57).await;
+        assert_eq!(peer.next_check(&timers).as_secs(), 3);
+        peer.bytes_came();
+        assert_eq!(peer.next_check(&timers).as_secs(), 1);
     }
 
     #[tokio::test(start_paused = true)]

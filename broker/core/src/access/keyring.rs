@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often an open request compares its token's end with the wall clock, which may jump.
-const LOOK: Duration = Duration::from_millis(500);
+/// How often an open request compares its token's end with the wall clock, which may jump. [`Keyring::wake_expired`] tells it sooner.
+const LOOK_MS: u64 = 10_000;
 
 /// What the requests with one token may do, until it is revoked or expires.
 #[derive(Debug)]
@@ -77,7 +77,10 @@ impl Principal {
             match (self.is_valid(), self.grant.expires_ms) {
                 (false, _) => return,
                 (true, None) => revoked.await,
-                (true, Some(_)) => drop(tokio::time::timeout(LOOK, revoked).await),
+                (true, Some(end)) => {
+                    let left_ms = end.saturating_sub(self.time.wall_ms()).min(LOOK_MS);
+                    let _ = tokio::time::timeout(Duration::from_millis(left_ms), revoked).await;
+                }
             }
         }
     }
@@ -179,6 +182,16 @@ impl Keyring {
     pub(crate) fn revoke(&self, id: &str) {
         if let Some((_, principal)) = Digest::find(&lock(&self.principals).stored, id) {
             principal.revoke();
+        }
+    }
+
+    /// Ends the open requests of expired tokens, after a jump of the wall clock.
+    pub(crate) fn wake_expired(&self) {
+        let now_ms = self.time.wall_ms();
+        for (token, principal) in lock(&self.principals).stored.values() {
+            if token.grant.expires_ms.is_some_and(|end| end <= now_ms) {
+                principal.revoked.notify_waiters();
+            }
         }
     }
 

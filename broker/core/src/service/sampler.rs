@@ -26,6 +26,7 @@ async fn each_second(service: &Service, broker: &Broker) {
     let (mut open, mut audited) = (Open::new(), broker.last_audit_id());
     loop {
         tick.tick().await;
+        broker.keyring().wake_expired();
         broker.measure_memory();
         let (stats, time) = (broker.stats(), broker.time());
         let disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);

@@ -101,7 +101,7 @@ impl Session {
         let timers = &self.front.common.timers;
         let watch = async {
             while self.peer.verdict(timers) == Verdict::Keep {
-                sleep(timers.tick()).await;
+                sleep(self.peer.next_check(timers)).await;
             }
         };
         tokio::select! {
