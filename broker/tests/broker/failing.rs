@@ -5,6 +5,7 @@ use broker_tests::common;
 use broker_tests::common::{
     ack, ask, declare, disk, message, name, on_disk, publish, receive, text,
 };
+use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
 use plimsoll_broker::api::{AttentionItem, Fault, NoMessages, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
@@ -381,6 +382,35 @@ async fn q7_the_queues_of_a_shard_whose_events_are_not_written_say_so() {
             got = asked.map(|got| got.messages).unwrap_or_default();
         }
         until("the report ends", async || broker.troubled().is_empty()).await;
+        broker.stop().await;
+    }
+}
+
+/// `/readyz` told the operator to free space, whatever kept the events from being written.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_is_read_only_or_fails_is_not_called_full() {
+    for (what, cause) in [(What::ReadOnly, "read-only"), (What::Errno(5), "cannot be written")] {
+        let fs = disk(11);
+        let broker = start(&fs).await;
+        let jobs = name("jobs");
+        declare(&broker, &jobs).await;
+        publish(&broker, &jobs, "kept").await;
+        common::events_written(&broker, &jobs).await;
+        let served = Served::over(broker.clone(), tempfile::tempdir().unwrap(), |_| {});
+        let ready = async || served.ask("GET", "/readyz", "").await;
+        for kind in [OpKind::Write, OpKind::Sync] {
+            fs.inject(Bad::nth(kind, 0, what).forever());
+        }
+        until("it is not ready", async || {
+            let _ = broker.pause(&jobs, true).await;
+            ready().await.status == 503
+        })
+        .await;
+        let told = [ready().await.text().to_string(), broker.troubled().remove(0).1];
+        assert!(told.iter().all(|why| why.to_lowercase().contains(cause)), "{told:?}");
+        assert!(told.iter().all(|why| !why.contains("space")), "{told:?}");
+        fs.clear_faults();
+        until("it is ready again", async || ready().await.status == 200).await;
         broker.stop().await;
     }
 }

@@ -5,6 +5,7 @@ use super::Broker;
 use crate::api::{AttentionItem, FullQueue};
 use crate::audit::{Trimmed, counted};
 use crate::name::QueueName;
+use crate::owner::Blocked;
 use crate::script::Failing;
 use plimsoll::{Attention, Level, LimitReason, Node};
 
@@ -54,7 +55,21 @@ impl Broker {
 
     /// The shards that this node leads, and that deliver nothing for lack of space.
     pub(crate) fn shards_out_of_space(&self) -> Vec<u8> {
-        self.inner.registry.shards_out_of_space()
+        let all = self.inner.registry.blocked_shards().into_iter();
+        all.filter(|(_, cause)| *cause == Blocked::NoSpace).map(|(shard, _)| shard).collect()
+    }
+
+    /// One of those that deliver nothing for any cause in their disk, and that cause in words without a path.
+    pub(crate) fn blocked_shard(&self) -> Option<(u8, &'static str)> {
+        let (shard, cause) = self.inner.registry.blocked_shards().pop()?;
+        let why = match cause {
+            Blocked::NoSpace => "for lack of space: free some, or purge or delete a queue",
+            Blocked::ReadOnly => "because its file system is read-only",
+            Blocked::Failing => {
+                "because its event log cannot be written: the broker's log says why"
+            }
+        };
+        Some((shard, why))
     }
 
     fn of_catalogue(&self, (since_ms, why): (u64, String)) -> AttentionItem {

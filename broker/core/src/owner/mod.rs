@@ -35,7 +35,7 @@ pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{
-    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
+    Blocked, LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
     check_size,
 };
 

@@ -259,8 +259,8 @@ impl Service {
     pub fn check_space(&self) -> Result<(), Error> {
         let stalled = self.broker.cluster().and_then(|cluster| cluster.own_stalled());
         // Health checks need no token, so this names no path.
-        let (shard, why) = match (self.broker.shards_out_of_space().pop(), stalled) {
-            (Some(shard), _) => (shard, "for lack of space: free some, or purge or delete a queue"),
+        let (shard, why) = match (self.broker.blocked_shard(), stalled) {
+            (Some(blocked), _) => blocked,
             (_, Some(shard)) => (shard, "while no majority of its copies takes writes"),
             _ => return Ok(()),
         };

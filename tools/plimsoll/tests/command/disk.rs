@@ -99,6 +99,8 @@ fn a_read_only_file_system_is_named_as_that() {
             "mounted read-only",
         ]);
     }
+    assert!(run("pressure {}", &data).exits(0).text().contains("the file system is read-only"));
+    assert_eq!(run("pressure {} --json", &data).exits(0).json()["devices"][0]["read_only"], true);
     // Reading needs no writing.
     assert_eq!(run("read {} orders", &data).exits(0).text(), "one\ntwo\n");
     let logs = run("logs {} --json", &data).exits(0).json();

@@ -279,12 +279,12 @@ impl Deliveries {
             // If nothing is ready, an unreadable message is not the cause; if a log is closed, we cannot tell.
             let none = allowed.is_err() && matches!(why, NoMessages::Empty | NoMessages::Delayed);
             let unreadable = unreadable.as_ref().filter(|_| !none || lacks_a_log);
-            let answer = match (unreadable, shard.lacks_space()) {
+            let answer = match (unreadable, shard.cannot_write()) {
                 (Some((why, _)), _) => Err(shard.queues.get(&queue).map_or_else(
                     || Fault::Unavailable(why.as_str().into()),
                     |runtime| runtime.refusal(why),
                 )),
-                (None, Some(error)) if why == NoMessages::Storage => Err(not_written(&error)),
+                (None, Some((_, error))) if why == NoMessages::Storage => Err(not_written(&error)),
                 (None, _) if allowed.is_ok() && reading => {
                     Err(Fault::Unavailable("messages are still being read".into()))
                 }

@@ -13,7 +13,7 @@ pub(super) use search::window;
 use super::command::{ReplyTo, Tally};
 use super::deliver::Deliveries;
 use super::publish::{self, Publishes};
-use super::shard::Shard;
+use super::shard::{Blocked, Shard};
 use crate::api::{QueueId, Waits};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -40,11 +40,11 @@ pub(super) struct Observer {
     pressure: Option<Waits>,
     /// As the last survey found them.
     oldest: BTreeMap<QueueId, Oldest>,
-    /// What was last reported: the trouble of each queue that has one, whether the event log takes nothing, whether that is for
-    /// lack of space, and the bytes of idempotency keys.
+    /// What was last reported: the trouble of each queue that has one, whether the event log takes nothing, why workers are
+    /// refused, and the bytes of idempotency keys.
     troubles: BTreeMap<QueueId, String>,
     events_fail: bool,
-    lacks_space: bool,
+    blocked: Option<Blocked>,
     dedup_bytes: u64,
 }
 
@@ -63,7 +63,7 @@ impl Observer {
             pressure: _,
             troubles: _,
             events_fail: _,
-            lacks_space: _,
+            blocked: _,
             dedup_bytes: _,
         } = self;
         oldest.clear();

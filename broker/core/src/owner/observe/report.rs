@@ -3,7 +3,7 @@
 use super::{Observer, Sink};
 use crate::api::QueueId;
 use crate::owner::publish::Publishes;
-use crate::owner::shard::{DEDUP_BYTES, Shard, report_share};
+use crate::owner::shard::{Blocked, DEDUP_BYTES, Shard, report_share};
 use crate::task::lock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl Observer {
 
     /// Tells all queues when the event log begins to take nothing, and when it takes events again.
     pub(crate) fn report_events_trouble(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
-        self.report_space(shard, shard.refuses_workers());
+        self.report_blocked(shard, shard.blocked());
         let fails = shard.events_trouble(now).is_some();
         if fails != self.events_fail {
             self.events_fail = fails;
@@ -80,14 +80,16 @@ impl Observer {
         }
     }
 
-    fn report_space(&mut self, shard: &Shard<impl Sink>, lacks_space: bool) {
-        if std::mem::replace(&mut self.lacks_space, lacks_space) != lacks_space {
-            shard.shared.registry.report_space(shard.layout.shard, lacks_space);
+    fn report_blocked(&mut self, shard: &Shard<impl Sink>, cause: Option<Blocked>) {
+        let before = std::mem::replace(&mut self.blocked, cause);
+        if before != cause {
+            shard.shared.registry.report_blocked(shard.layout.shard, before, cause);
         }
     }
 
     /// Gives all queues this trouble, while their shard cannot be loaded.
     pub(crate) fn report_all_trouble(&mut self, shard: &Shard<impl Sink>, why: &str) {
+        self.report_blocked(shard, Blocked::if_read_only(why).or(self.blocked));
         let now_ms = shard.time.wall_ms();
         for queue in shard.queues.keys() {
             if self.troubles.get(queue).is_none_or(|last| last != why) {
@@ -103,6 +105,6 @@ impl Observer {
         report_share(&shard.shared.in_flight, &mut shard.reported_in_flight, 0);
         report_share(&shard.shared.dedup_bytes, &mut self.dedup_bytes, 0);
         lock(&self.tally).marks = 0;
-        self.report_space(shard, false);
+        self.report_blocked(shard, None);
     }
 }

@@ -166,7 +166,8 @@ impl<D: Sink> Shard<D> {
     /// Why no queue of the shard can deliver or acknowledge. A log that fails may open again, and fail with the next event: it is told
     /// until one is durable, or nobody has tried for long.
     pub(crate) fn events_trouble(&self, now: Duration) -> Option<String> {
-        let why = self.lacks_space().or(self.last_failure(now).map(str::to_owned))?;
+        let why = self.cannot_write().map(|(_, why)| why);
+        let why = why.or(self.last_failure(now).map(str::to_owned))?;
         Some(format!("the event log cannot be written: {why}"))
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct Journal {
     event_bytes: u64,
     /// Why events wait, since they do.
     waits: Option<Arc<str>>,
+    /// That is for lack of space.
+    needs_space: bool,
     /// Answers that wait until so many entries are durable.
     answers: VecDeque<(u64, WhenDurable)>,
 }
@@ -103,6 +105,7 @@ impl Journal {
             written_bytes: 0,
             event_bytes: 0,
             waits: None,
+            needs_space: false,
             answers: VecDeque::new(),
         }
     }
@@ -174,6 +177,11 @@ impl Journal {
     /// Why nothing can be written for now: no event gets durable, so nothing may be promised that needs one.
     pub(crate) fn waits(&self) -> Option<&Arc<str>> {
         self.waits.as_ref()
+    }
+
+    /// It waits, and free space would not help.
+    pub(crate) const fn is_failing(&self) -> bool {
+        self.waits.is_some() && !self.needs_space
     }
 
     /// Bytes queued since this was last asked with `reset`.
@@ -339,6 +347,10 @@ impl Journal {
                     tracing::warn!(%error, log = %self.log.name(), "the event log cannot be written; retrying");
                 }
                 self.waits = Some(error.to_string().into());
+                self.needs_space = match &error {
+                    AppendError::Disk(error) => error.is_no_space(),
+                    other => matches!(other, AppendError::Limited(_)),
+                };
             }
             error => {
                 self.put_back(batch);

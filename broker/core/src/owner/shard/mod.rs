@@ -41,6 +41,7 @@ pub(super) use read::{
     read_range, read_up_to, until_ms, wanted,
 };
 pub(crate) use registry::{Listed, Registry};
+pub(crate) use reserve::Blocked;
 pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, Shared};

@@ -1,5 +1,6 @@
 //! Which queues there are, and their counts as their owners last told them: for lists and metrics, which wait for nobody.
 
+use super::reserve::Blocked;
 use crate::activity::{self, Concern, Figures, Series, Surveyed, Trail};
 use crate::api::{
     Counts, Explained, Fault, FullQueue, NewMessage, QueueArguments, QueueId, QueueSettings,
@@ -246,8 +247,8 @@ impl Queues {
 pub(crate) struct Registry {
     queues: RwLock<Queues>,
     pub(crate) arguments: OnceLock<Arc<dyn QueueArguments>>,
-    /// The shards that deliver nothing for lack of space. Each data directory has its own, so a number may be here twice.
-    out_of_space: Mutex<Vec<u8>>,
+    /// The shards that refuse workers, and why. Each data directory has its own, so a number may be here twice.
+    blocked: Mutex<Vec<(u8, Blocked)>>,
     /// The highest `max_payload_bytes` since the start.
     pub(crate) highest_payload_max: AtomicUsize,
     pub(crate) scripts: Arc<Pool>,
@@ -522,18 +523,19 @@ impl Registry {
         *trouble = why.map(|why| (since, why.to_owned()));
     }
 
-    /// An owner tells that its shard has begun, or ceased, to refuse workers for lack of space.
-    pub(crate) fn report_space(&self, shard: u8, lacks_space: bool) {
-        let mut all = lock(&self.out_of_space);
-        if lacks_space {
-            all.push(shard);
-        } else if let Some(at) = all.iter().position(|of| *of == shard) {
+    /// An owner tells that its shard has begun, or ceased, to refuse workers.
+    pub(crate) fn report_blocked(&self, shard: u8, before: Option<Blocked>, now: Option<Blocked>) {
+        let mut all = lock(&self.blocked);
+        if let Some(at) =
+            all.iter().position(|(own, cause)| (*own, Some(*cause)) == (shard, before))
+        {
             all.remove(at);
         }
+        all.extend(now.map(|cause| (shard, cause)));
     }
 
-    pub(crate) fn shards_out_of_space(&self) -> Vec<u8> {
-        lock(&self.out_of_space).clone()
+    pub(crate) fn blocked_shards(&self) -> Vec<(u8, Blocked)> {
+        lock(&self.blocked).clone()
     }
 
     /// Queues that cannot be read or written, by name: why, and since when.

@@ -16,6 +16,23 @@ const CHECK_BYTES: u64 = 8 << 10;
 /// Events take at most this part of a log whose messages are being rewritten.
 const PINNED_SHARE: u64 = 16;
 
+/// Why a shard refuses workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blocked {
+    NoSpace,
+    ReadOnly,
+    Failing,
+}
+
+impl Blocked {
+    /// The engine tells only in words why a log has stopped.
+    pub(crate) fn if_read_only(why: &str) -> Option<Self> {
+        const EROFS: i32 = 30;
+        why.contains(&std::io::Error::from_raw_os_error(EROFS).to_string())
+            .then_some(Self::ReadOnly)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Funds {
     pub(crate) needs: Needs,
@@ -120,26 +137,30 @@ impl<D: Sink> Shard<D> {
         }
     }
 
-    /// Whether any queue holds ready messages back for lack of space.
-    pub(crate) fn refuses_workers(&self) -> bool {
+    /// Why queues hold ready messages back, if that is for their disk.
+    pub(crate) fn blocked(&self) -> Option<Blocked> {
         let waits =
             |queue: &Queue| queue.counts().ready > 0 && queue.deliveries_without_growth() == 0;
-        self.lacks_space().is_some()
-            || self.funds.is_low && self.state.queues().any(|(_, queue)| waits(queue))
+        let is_low = || self.funds.is_low && self.state.queues().any(|(_, queue)| waits(queue));
+        let cause = self.cannot_write().map(|(cause, _)| cause);
+        cause.or_else(|| is_low().then_some(Blocked::NoSpace))
     }
 
-    /// Why no delivery can be written, for lack of space.
-    pub(crate) fn lacks_space(&self) -> Option<String> {
+    /// Why no delivery can be written.
+    pub(crate) fn cannot_write(&self) -> Option<(Blocked, String)> {
         let Funds { balance, used_up, .. } = &self.funds;
         let waits = self.journal.waits().map(|why| &**why);
-        if !balance.is_disk_full() {
-            return waits.map(str::to_owned);
-        }
         // A commit can fail for lack of space too, if its file's name needs a block.
-        let why = used_up
-            .map(|_| "the disk is full and the reserve is used up")
-            .or(waits)
-            .or(self.last_failure(self.time.elapsed()))?;
-        Some(format!("{why}; purge or delete a queue, or free {} bytes", balance.space_needed()))
+        let failed = || self.last_failure(self.time.elapsed()).filter(|_| balance.is_disk_full());
+        let why = waits.or_else(failed);
+        let failing = self.journal.is_failing().then_some(Blocked::Failing);
+        if let Some(cause) = why.and_then(Blocked::if_read_only).or(failing) {
+            return Some((cause, why?.to_owned()));
+        } else if !balance.is_disk_full() {
+            return Some((Blocked::NoSpace, why?.to_owned()));
+        }
+        let why = used_up.map(|_| "the disk is full and the reserve is used up").or(why)?;
+        let needed = balance.space_needed();
+        Some((Blocked::NoSpace, format!("{why}; purge or delete a queue, or free {needed} bytes")))
     }
 }

@@ -6,11 +6,13 @@ use crate::output::failure::Failure;
 use crate::storage::inspect::settle;
 use plimsoll::Limits;
 use plimsoll::clock::{Clock, SystemClock};
-use plimsoll::fs::OsFileSystem;
+use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::inspect::{self as engine, DeviceSpares, Finding, Outcome, PoolReport, Usage};
 use plimsoll::pressure::{DiskMonitor, DiskReading, MemoryMonitor, MemoryReading, SystemMemory};
 use plimsoll::types::SizeClass;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -42,6 +44,7 @@ struct Disk {
     limits: Limits,
     /// At the last sample.
     usage: Mutex<Usage>,
+    is_read_only: AtomicBool,
 }
 
 /// What they show at one moment.
@@ -56,6 +59,8 @@ pub(crate) struct Look {
     pub(crate) memory_told_by: Option<Teller>,
     /// For each disk. Without a broker to tell, the target is the smallest one, which comes from the limits.
     pub(crate) reserves: Vec<Reserve>,
+    /// The devices whose file system is read-only.
+    pub(crate) read_only: Vec<u64>,
     /// Addresses of running brokers that do not answer: what is shown in their place is this command's own look.
     pub(crate) silent_brokers: Vec<String>,
     /// For how long they have been looked at, once it is long enough for rates.
@@ -82,6 +87,12 @@ impl Disk {
         let usage = found.and_then(|found| usage(found, &self.limits)).unwrap_or_default();
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
         self.monitor.sample(|| usage.counted_bytes);
+        // Nothing is written. The mount's flags would not do: ext4 keeps them when an error has made it read-only.
+        let is_read_only = |dir: &PathBuf| {
+            let opened = OsFileSystem.open_write(&dir.join("LAYOUT"));
+            opened.is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem)
+        };
+        self.is_read_only.store(self.dirs.iter().any(is_read_only), Relaxed);
     }
 
     fn reserve(&self, answers: &Answers) -> Reserve {
@@ -111,7 +122,8 @@ impl Gauges {
             let (id, clock) = (device.device, Arc::clone(&clock));
             let monitor = DiskMonitor::new(fs, first, id, clock, main_file, limits);
             dirs.iter().for_each(|dir| monitor.add_dir(dir));
-            let disk = Disk { monitor, dirs, limits: limits.clone(), usage: Mutex::default() };
+            let (usage, is_read_only) = Default::default();
+            let disk = Disk { monitor, dirs, limits: limits.clone(), usage, is_read_only };
             disk.sample(&report);
             Arc::new(disk)
         };
@@ -179,7 +191,9 @@ impl Gauges {
             self.disks.iter().map(|disk| disk.monitor.reading(now)).collect();
         let mut memory = self.memory.reading(now);
         let disks_told_by = disks.iter_mut().map(|disk| broker::correct_disk(disk, &answers.told));
+        let read_only = self.disks.iter().filter(|disk| disk.is_read_only.load(Relaxed));
         Look {
+            read_only: read_only.map(|disk| disk.monitor.device()).collect(),
             disks_told_by: disks_told_by.collect(),
             memory_told_by: broker::correct_memory(&mut memory, &answers.told),
             reserves: self.disks.iter().map(|disk| disk.reserve(&answers)).collect(),

@@ -46,6 +46,7 @@ fn device(disk: &DiskReading, reserve: Reserve, told_by: Option<&str>, look: &Lo
         "told_by": told_by,
         "level": disk.level.name(),
         "permille": disk.permille,
+        "read_only": look.read_only.contains(&disk.device),
         "reserve_held_bytes": reserve.held,
         "reserve_target_bytes": reserve.target,
         "reason": disk.reason.to_string(),

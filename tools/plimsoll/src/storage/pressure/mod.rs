@@ -36,7 +36,7 @@ use std::time::Duration;
 /// is above its line by CLEAR, and holds hard after an allocation that found no room. --watch does the same, and knows the time
 /// until hard after ten seconds. It shows the memory of this command's control group, which may not be the node's.
 ///
-/// The command works beside a running node: it only reads, and takes no lock. Exit code 3 if something cannot be read, 1 if a
+/// The command works beside a running node: it writes nothing, and takes no lock. Exit code 3 if something cannot be read, 1 if a
 /// LAYOUT is damaged; with --check 75 if a device is at hard or reserve.
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -103,11 +103,11 @@ fn device(
     max_delay: Duration,
 ) -> Vec<String> {
     let title = styled(BOLD, format_args!("device {}", device_number(disk.device)));
-    let mut out = vec![format!(
-        "{title}, {}, {}",
-        level(disk.level),
-        effect(disk.level, disk.permille, max_delay)
-    )];
+    let effect = match look.read_only.contains(&disk.device) {
+        true => styled(BAD, "the file system is read-only"),
+        false => effect(disk.level, disk.permille, max_delay),
+    };
+    let mut out = vec![format!("{title}, {}, {effect}", level(disk.level))];
     out.extend(disk.dirs.iter().map(|dir| row("directory", &dir.display().to_string())));
     out.extend(
         told_by.map(|teller| row("told by", &format!("the running broker at {}", teller.url))),

@@ -69,7 +69,7 @@ impl Reclaimer {
         // Workers that are held back write no events, so one pass over the log needs none.
         let events = shard.journal.event_bytes();
         let is_spent = |(end, then)| events > then && files[1].base > end;
-        if files.len() > 1 && self.mover.unpaid.is_none_or(is_spent) && shard.refuses_workers() {
+        if files.len() > 1 && self.mover.unpaid.is_none_or(is_spent) && shard.blocked().is_some() {
             self.mover.unpaid = Some((shard.journal.next(), events));
         }
         if self.mover.is_running || shard.journal.durable() < self.mover.rewritten {
