@@ -4,9 +4,9 @@
 
 use crate::api::LARGE_PAYLOAD_MAX;
 use crate::share::{MemoryAccount, Oversize, Pool, Taken, Use};
-use crate::task::guarded_bytes;
+use crate::task::{guarded_bytes, lock};
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,14 +30,17 @@ pub enum Purpose {
 /// See the top of the file.
 #[derive(Debug)]
 pub struct LargeMemory {
-    pools: [Arc<Pool>; Purpose::Queued as usize + 1],
+    pools: [(Arc<Pool>, Missed); Purpose::Queued as usize + 1],
     /// The longest body that the memory limit allows.
     pub(super) longest: u64,
 }
 
+/// When somebody who could not wait last found no room in a pool.
+type Missed = Arc<Mutex<Option<Instant>>>;
+
 /// Dropping it gives the memory back.
 #[derive(Debug)]
-pub struct Reservation(Taken);
+pub struct Reservation(Taken, Missed);
 
 impl LargeMemory {
     /// A pool is as large as the budget, and has room for two of the largest messages. The account bounds their sum.
@@ -47,7 +50,8 @@ impl LargeMemory {
         let mut uses = [Use::Publishes; Purpose::Queued as usize + 1];
         uses[Purpose::Urgent as usize] = Use::Workers;
         uses[Purpose::Response as usize] = Use::Deliveries;
-        Self { pools: uses.map(|purpose| account.pool(purpose, total, Oversize::Waits)), longest }
+        let pool = |purpose| (account.pool(purpose, total, Oversize::Waits), Missed::default());
+        Self { pools: uses.map(pool), longest }
     }
 
     /// Without a party it may take from the whole pool.
@@ -57,19 +61,25 @@ impl LargeMemory {
         party: Option<&str>,
         bytes: u64,
     ) -> Option<Reservation> {
-        self.pools[purpose as usize].try_take(&party.map(Arc::from), bytes).map(Reservation)
+        let (pool, missed) = &self.pools[purpose as usize];
+        let taken = pool.try_take(&party.map(Arc::from), bytes);
+        if taken.is_none() {
+            *lock(missed) = Some(Instant::now());
+        }
+        taken.map(|taken| Reservation(taken, Arc::clone(missed)))
     }
 
     /// Waits in order of arrival, but not behind a party that has its share.
     pub async fn take(&self, purpose: Purpose, party: &str, bytes: u64) -> Reservation {
-        Reservation(self.pools[purpose as usize].take(&Some(party.into()), bytes).await)
+        let (pool, missed) = &self.pools[purpose as usize];
+        Reservation(pool.take(&Some(party.into()), bytes).await, Arc::clone(missed))
     }
 }
 
 impl Reservation {
     /// Whether others lack room in its pool.
     pub fn is_wanted(&self) -> bool {
-        self.0.is_wanted(2 * Upload::TICK)
+        self.0.is_awaited() || lock(&self.1).is_some_and(|at| at.elapsed() < 2 * Upload::TICK)
     }
 
     /// The same bytes, which keep the reservation until their last clone is dropped.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// A token's tenant, or else its prefix. None if it has neither.
 pub type Tenant = Option<Arc<str>>;
@@ -38,8 +38,6 @@ struct State {
     /// Each tenant's waiters, by their arrival.
     waiting: BTreeMap<Tenant, BTreeMap<u64, Waiter>>,
     arrivals: u64,
-    /// When somebody last found no room.
-    missed: Option<Instant>,
 }
 
 impl State {
@@ -183,11 +181,7 @@ impl Pool {
         let is_behind = self.oversize == Oversize::Waits
             && !state.waiting.is_empty()
             && (state.waiting.contains_key(&taken.tenant) || self.next(&state).is_some());
-        let is_added = !is_behind && self.add(&mut state, taken, amount);
-        if !is_added {
-            state.missed = Some(Instant::now());
-        }
-        is_added
+        !is_behind && self.add(&mut state, taken, amount)
     }
 
     pub fn try_take(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Option<Taken> {
@@ -241,10 +235,9 @@ impl Taken {
         self.amount
     }
 
-    /// Whether others wait for its pool, or have found no room `within` this time.
-    pub(crate) fn is_wanted(&self, within: Duration) -> bool {
-        let state = lock(&self.pool.state);
-        !state.waiting.is_empty() || state.missed.is_some_and(|at| at.elapsed() < within)
+    /// Whether others wait for its pool.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !lock(&self.pool.state).waiting.is_empty()
     }
 
     fn split_off(&mut self, counted: u64, amount: u64) -> Self {

@@ -1,6 +1,7 @@
 //! Loading: a whole shard at a start or after its event log has failed, single logs when they are needed, and the high-water marks
 //! by which a load notices missing files.
 
+mod events;
 mod high_water;
 mod memory;
 mod open;

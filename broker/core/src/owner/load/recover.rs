@@ -1,13 +1,14 @@
 //! Loading a shard: its events since the last snapshot, the ends of its queues' logs, the live idempotency keys. Reads little,
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
+use super::events::{Snapshots, drop_unfinished, forecast, replay, scan};
 use super::high_water::HighWaterMarks;
 use super::memory::Needed;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Tagged};
-use crate::event::{BadEvent, Entry, Place, YoungEntry};
+use crate::event::{Entry, Place};
 use crate::logs::ends::{self, Extent};
 use crate::logs::{Log, NotWhole, Store};
 use crate::message::{self, Life, Reference};
@@ -16,9 +17,8 @@ use crate::owner::shard::{
     Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Sources,
     Unmoved, confirmed_bytes, message_of, unwrap_relocated,
 };
-use crate::state::memory::{Forecast, LOG, QUEUE, of_backlog};
-use crate::state::{self, Frame, Queue, Replay, Waiting};
-use crate::tree::CollectTree;
+use crate::state::memory::{LOG, QUEUE, of_backlog};
+use crate::state::{self, Queue, Waiting};
 use crate::young::YoungReplay;
 use plimsoll::error::{OpenError, PublishError, ReadError};
 use plimsoll::fs::FileSystem;
@@ -430,128 +430,6 @@ impl Files {
     }
 }
 
-/// Where snapshots begin in an event log.
-#[derive(Default)]
-struct Snapshots {
-    whole: Option<Offset>,
-    /// The log ends with its parts.
-    unfinished: Option<Offset>,
-}
-
-/// Frees the files of a snapshot that a crash has interrupted. On a full disk the next one needs them.
-fn drop_unfinished(events: &Log, from: Offset) -> Result<(), LoadError> {
-    let Log::Local(log) = events else { return Ok(()) };
-    let files = log.segments().iter().filter(|file| file.base >= from).count() as u64;
-    // Dropping it takes one file.
-    if files < 2 || !log.is_healthy() || log.tail() > log.durable() {
-        return Ok(());
-    }
-    if let Err(error) = log.truncate_from(from) {
-        let why = format!("{}: an unfinished snapshot cannot be dropped: {error}", log.name());
-        if !log.is_healthy() {
-            return Err(LoadError::Said(why));
-        }
-        tracing::warn!("{why}");
-    }
-    Ok(())
-}
-
-/// Gives each entry of an event log from an offset on to `take`.
-fn read_entries(
-    events: &Log,
-    from: Offset,
-    take: &mut dyn FnMut(Offset, Entry) -> Result<(), BadEvent>,
-) -> Result<(), LoadError> {
-    let read = |error| LoadError::Read { log: events.name().clone(), error };
-    let mut reader = events.read_from(from).map_err(read)?;
-    while let Some(record) = reader.next().map_err(read)? {
-        let taken = Entry::decode(&record.payload).and_then(|entry| take(record.offset, entry));
-        taken.map_err(|error| LoadError::Record {
-            log: events.name().clone(),
-            offset: record.offset,
-            why: error.to_string(),
-        })?;
-    }
-    Ok(())
-}
-
-/// The memory that [`replay`] will take for entries.
-fn forecast(
-    events: &Log,
-    from: Offset,
-    queues: &HashSet<QueueId>,
-    time: &Time,
-) -> Result<u64, LoadError> {
-    let (frame, exists) = (Frame::from(time.stamp()), |id| queues.contains(&id));
-    let mut forecast = Forecast::new(&frame, &exists);
-    read_entries(events, from, &mut |_, entry| {
-        forecast.take(&entry);
-        Ok(())
-    })?;
-    Ok(forecast.bytes())
-}
-
-/// The state after the last whole snapshot, which begins at `from`, and all later events. Earlier states may have been much larger.
-fn replay(
-    events: &Log,
-    from: Offset,
-    listed: &[Catalogued],
-    time: &Time,
-) -> Result<state::Shard, LoadError> {
-    let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
-    let mut replay = Replay::new(catalogue, Frame::from(time.stamp()));
-    read_entries(events, from, &mut |_, entry| replay.take(entry))?;
-    Ok(replay.finish())
-}
-
-/// The unmoved messages, and where snapshots begin. The keys of the messages go to `dedup`.
-fn scan(
-    events: &Log,
-    time: &Time,
-    dedup: &mut DedupIndex,
-) -> Result<(YoungReplay, Snapshots), LoadError> {
-    let (now, mut young, mut snapshots) =
-        (time.stamp(), YoungReplay::default(), Snapshots::default());
-    let (mut begun, mut found) = (None, 0);
-    read_entries(events, events.head(), &mut |offset, entry| {
-        young.take(offset, &entry);
-        match entry {
-            Entry::SnapshotBegin { parts } => {
-                (begun, found) = (Some((offset, parts)), 0);
-                snapshots.unfinished.get_or_insert(offset);
-            }
-            Entry::SnapshotPart(_) => found += 1,
-            Entry::SnapshotEnd { parts } => {
-                let whole = begun
-                    .take()
-                    .filter(|(_, wanted)| *wanted == parts && found == u64::from(parts));
-                snapshots = Snapshots {
-                    whole: whole.map(|(at, _)| at).or(snapshots.whole),
-                    unfinished: None,
-                };
-            }
-            _ => snapshots.unfinished = None,
-        }
-        if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
-            let place = Place { band: *band, offset: record.offset };
-            let new = NewRecord { headers: &record.headers, payload: &record.payload };
-            if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
-                dedup.restore_tagged(*queue, key, entry, record.millis, &now);
-            }
-        }
-        Ok(())
-    })?;
-    if events.head() > Offset(0) && snapshots.whole.is_none() {
-        // Without it leases and finished messages of the part that is gone would be taken for neither.
-        return Err(LoadError::Said(format!(
-            "{} begins at {} without a whole snapshot: bring back the segments before it",
-            events.name(),
-            events.head()
-        )));
-    }
-    Ok((young, snapshots))
-}
-
 /// Fails if another replica may have what this one cannot read. Without it, a retried publish would be stored twice, or a message's
 /// number be given again. Only a sole replica reports damage as such.
 fn check_lost(log: &LaneLog, error: &ReadError) -> Result<(), LoadError> {
@@ -667,7 +545,11 @@ pub(super) fn keys_since(
 }
 
 /// The idempotency key of a message, if it has one, and its dedup entry.
-fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str, Tagged)> {
+pub(super) fn key_of(
+    digests: Digests,
+    place: Place,
+    record: NewRecord<'_>,
+) -> Option<(&str, Tagged)> {
     let key = message::decode_key(record.headers).ok()??;
     let (_, message) =
         message::decode(record.headers, bytes::Bytes::copy_from_slice(record.payload), 0).ok()?;
