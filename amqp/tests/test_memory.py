@@ -87,6 +87,22 @@ class Shares(Memory):
         self.broker.ask("DELETE", "queue/q1")
         until(lambda: self.broker.send("PUT /api/v1/queue/another").status == 201)
 
+    def test_large_settings_count_for_their_queue(self):
+        script = "function on_enqueue(msg) return {} end --" + "x" * 16_000
+        with closing(self.broker.connect()) as link:
+            statuses = [link.send(f"PUT /api/v1/queue/q{number}", {"on_enqueue": script}).status for number in range(160)]
+            self.assertEqual((statuses[0], statuses[-1]), (201, 429))
+            self.broker.ask("PATCH", "queue/q0", on_enqueue=None, lease_ms=1000)
+            until(lambda: link.send("PUT /api/v1/queue/plain").status == 201)
+            self.assertEqual(link.send("PATCH /api/v1/queue/plain", {"on_enqueue": script}).status, 429)
+
+    def test_tokens_end_at_their_share(self):
+        self.broker.token = self.broker.create_token(rights=["admin"])["token"]
+        with closing(self.broker.connect()) as link:
+            responses = [link.send("POST /api/v1/tokens", {"rights": ["watch"]}) for _ in range(3_100)]
+            self.assertEqual((responses[-1].status, json.loads(responses[-1].body).get("reason")), (429, "memory"))
+            self.assertIn(b"no memory for another token", responses[-1].body)
+
 
 class Start(Memory):
     limit = "1GiB"

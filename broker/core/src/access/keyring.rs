@@ -145,6 +145,11 @@ impl Keyring {
         lock(&self.principals).stored.contains_key(digest)
     }
 
+    /// About what the stored tokens take, with their tenants, their entries in the audit log and their copies in the catalogue.
+    pub(crate) fn memory(&self) -> usize {
+        lock(&self.principals).stored.len() * 2_048
+    }
+
     pub(crate) fn needs_tokens(&self) -> bool {
         !self.anonymous.is_valid()
     }

@@ -11,8 +11,9 @@ impl Broker {
 
     pub(crate) fn measure_memory(&self) {
         let (account, results) = (self.memory_account(), &self.inner.results);
-        account.set(Use::Results, (results.outcomes.usage().0 + results.traces.usage().0) as u64);
-        account.set(Use::Throttles, self.inner.grantor.ledger().bytes() as u64);
+        results.outcomes.charge_to(account);
+        results.traces.charge_to(account);
+        account.set(Use::Tokens, self.keyring().memory() as u64);
         account.set(Use::Routing, self.inner.catalogue.topology().memory() as u64);
         if let Some(node) = self.nodes().first() {
             account.note_measured(&node.pressure().memory);

@@ -444,6 +444,7 @@ pub(super) async fn start(
 
     let grantor = Grantor::new(format.receipt_key, memory.part(8), time.clone(), cluster.is_some());
     grantor.set_tenancy(Arc::clone(&registry.tenancy));
+    grantor.ledger().charge_to(&memory);
     let index_budget = Budget::new(&memory, options.index_bytes.unwrap_or(memory.part(3)));
     let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
     let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory.part(16)));

@@ -21,7 +21,7 @@ use crate::logs::background::Task;
 use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
-use crate::share::Tenancy;
+use crate::share::{Charge, MemoryAccount, Tenancy, Use};
 use crate::tree::CollectTree;
 use kept::Kept;
 use plimsoll::{Log, Node};
@@ -86,6 +86,7 @@ struct State {
     /// A waiter is woken by dropping its sender.
     waiters: BTreeMap<WaiterKey, oneshot::Sender<()>>,
     waiters_ever: u64,
+    memory: Option<Charge>,
 }
 
 impl State {
@@ -115,9 +116,17 @@ impl State {
         self.shards.values_mut().chain([&mut self.kept])
     }
 
+    /// Brings the charge up to date, and gives its bytes.
+    fn charge(&mut self) -> usize {
+        let bytes = self.all_kept().map(|kept| kept.bytes).sum();
+        self.memory.iter_mut().for_each(|charge| charge.set(bytes as u64));
+        bytes
+    }
+
     /// All logs share one budget, and the oldest entry of any goes first, unless its tenant has little.
     fn make_room(&mut self, now: &Stamp) {
-        while self.all_kept().map(|kept| kept.bytes).sum::<usize>() > self.kept.max {
+        let max = self.memory.as_ref().map_or(self.kept.max, |charge| charge.bound(self.kept.max));
+        while self.charge() > max {
             let Self { kept, shards, shares, .. } = self;
             let all = shards.values().chain([&*kept]);
             if shares.valid_bytes == 0 {
@@ -199,6 +208,13 @@ impl Outcomes {
 
     fn hold(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It is called again and again, because entries also leave when their time is over.
+    pub(crate) fn charge_to(&self, account: &Arc<MemoryAccount>) {
+        let mut state = self.hold();
+        state.memory.get_or_insert_with(|| account.charge(Use::Results, 0));
+        state.charge();
     }
 
     /// From now on the shards of its cluster keep their own outcomes.

@@ -18,6 +18,16 @@ const DELAY: u64 = 24;
 const UNIQUE_KEY: u64 = 112;
 /// A shard's record of what was drawn from a throttle's bucket.
 const BUCKET: u64 = 128;
+/// A worker's declaration of throttles.
+const SESSION: u64 = 512;
+
+/// What scripts and long lists add to a queue. The catalogue, its snapshot, the registry and the shard each have a copy.
+pub(crate) fn of_settings(settings: &QueueSettings) -> u64 {
+    let filters = settings.throttles.iter().filter_map(|throttle| throttle.only.as_ref());
+    let texts = filters.flat_map(|filter| &filter.is).chain(settings.fairness_weights.keys());
+    let script = settings.on_enqueue.as_ref().map_or(0, |script| script.len());
+    5 * (script + texts.map(|text| 64 + text.len()).sum::<usize>()) as u64
+}
 
 /// What a message takes before its first delivery.
 pub(crate) fn of_backlog(settings: &QueueSettings, band: Band) -> u64 {
@@ -38,6 +48,7 @@ impl Queue {
         let others = ENTRY * tracked.saturating_sub(entries)
             + of_backlog(&self.settings, Band::DEFAULT) * tracked
             + DETAIL * (self.relocated.len() + self.seen.len()) as u64
+            + SESSION * self.sets().len() as u64
             + LOG * self.bands.len().saturating_sub(1) as u64
             + self.groups.as_ref().map_or(0, |groups| {
                 8 * groups.snapshot_bytes() + self.memory_for_members(groups.open_members())

@@ -9,6 +9,7 @@ use crate::api::{
     ActiveThrottle, BucketView, CountedLimit, Limit, QueueId, Throttle, ThrottleView,
 };
 use crate::name::QueueName;
+use crate::share::Charge;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
 /// Keys that find no memory for a bucket share one of these. Their hashes are the numbers below this, which no key has.
@@ -41,11 +42,20 @@ pub(super) struct Member {
 pub(super) struct Memory {
     pub(super) used: usize,
     pub(super) max: usize,
+    pub(super) charge: Option<Charge>,
 }
 
 impl Memory {
-    const fn is_full(&self) -> bool {
-        self.used >= self.max
+    /// Brings the charge up to date, and says how much the buckets may take for now.
+    pub(super) fn bound(&mut self) -> usize {
+        self.charge.as_mut().map_or(self.max, |charge| {
+            charge.set(self.used as u64);
+            charge.bound(self.max)
+        })
+    }
+
+    fn is_full(&mut self) -> bool {
+        self.used >= self.bound()
     }
 }
 

@@ -130,13 +130,21 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     pub(super) fn new(secret: [u8; 16], bytes_max: usize) -> Self {
-        let memory = Memory { used: 0, max: bytes_max };
+        let memory = Memory { used: 0, max: bytes_max, charge: None };
         Self { secret, memory, ..Self::default() }
     }
 
     pub(super) fn emptied(&self) -> Self {
         let (is_in_cluster, tenancy) = (self.is_in_cluster, Arc::clone(&self.tenancy));
-        Self { is_in_cluster, tenancy, ..Self::new(self.secret, self.memory.max) }
+        let mut empty = Self { is_in_cluster, tenancy, ..Self::new(self.secret, self.memory.max) };
+        if let Some(charge) = &self.memory.charge {
+            empty.charge_to(charge.account());
+        }
+        empty
+    }
+
+    pub(crate) fn charge_to(&mut self, account: &Arc<share::MemoryAccount>) {
+        self.memory.charge = Some(account.charge(share::Use::Throttles, 0));
     }
 
     pub(super) fn id(&self, name: &str) -> u64 {
@@ -211,13 +219,9 @@ impl Ledger {
         Err(Fault::ThrottlesFull(share::spent(format_args!("the {} {what}", bound.1)).into()))
     }
 
-    pub(crate) const fn bytes(&self) -> usize {
-        self.memory.used
-    }
-
     /// Finds the throttles whose tenants have their share of the memory.
     fn share_memory(&mut self) {
-        let (bound, mut used) = ((self.memory.used, self.memory.max), BTreeMap::new());
+        let (bound, mut used) = ((self.memory.used, self.memory.bound()), BTreeMap::new());
         let is_short = !share::fits(1, bound, || bound.0);
         let tenant =
             |of: &Account| is_short.then(|| self.tenancy.prefix_of(&of.name))?.map(str::to_owned);
@@ -526,6 +530,7 @@ impl Ledger {
         }
         self.accounts.retain(|_, account| !account.is_unused());
         self.holds = self.accounts.values().map(|account| account.holds.len()).sum();
+        self.memory.bound();
         (!self.accounts.is_empty()).then_some(self.memory.used)
     }
 

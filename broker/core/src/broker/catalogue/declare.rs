@@ -11,7 +11,7 @@ use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::name::QueueName;
 use crate::owner::Change;
 use crate::share;
-use crate::state::memory::{LOG, QUEUE};
+use crate::state::memory::{LOG, QUEUE, of_settings};
 use std::sync::Arc;
 
 /// Who declares a queue.
@@ -57,16 +57,16 @@ impl Store {
         }
     }
 
-    /// Refuses a new queue for which there is no memory.
-    fn check_memory(&self, name: &QueueName, is_tenant: bool) -> Result<(), Fault> {
+    /// Refuses a new queue, or larger settings, that would need more `bytes` of memory than there are.
+    fn check_memory(&self, name: &QueueName, bytes: u64, is_tenant: bool) -> Result<(), Fault> {
         let account = &self.registry.memory;
         let free = account.balance().free_for_queues(false);
-        let may_have_share = is_tenant && share::room(account.limit() / 4, free) < QUEUE + LOG;
+        let may_have_share = is_tenant && share::room(account.limit() / 4, free) < bytes;
         let used = may_have_share.then(|| self.registry.tenant_memory(name, |state| state.queues));
-        if used.flatten().map_or(free, |used| share::room(used, free)) >= QUEUE + LOG {
+        if used.flatten().map_or(free, |used| share::room(used, free)) >= bytes {
             return Ok(());
         }
-        let why = "there is no memory for another queue; delete or purge a queue, or raise the memory limit";
+        let why = "there is no memory for another queue, or for larger settings; delete or purge a queue, or raise the memory limit";
         Err(share::short_of_memory(why.to_owned()).into())
     }
 
@@ -134,8 +134,11 @@ impl Store {
                 return Err(Fault::Invalid(share::spent("broker.queues_max").into()).into());
             }
         }
-        if let (Declared::Created, Declarer::Client(tenant)) = (declared, by) {
-            self.check_memory(&name, tenant.is_some())?;
+        if let Declarer::Client(tenant) = by {
+            let old =
+                catalogue.get(&name).map_or(0, |old| QUEUE + LOG + of_settings(&old.settings));
+            let bytes = (QUEUE + LOG + of_settings(&settings)).saturating_sub(old);
+            self.check_memory(&name, bytes, tenant.is_some())?;
         }
         if let Some(cluster) = self.cluster() {
             cluster.check_settings(&settings).await?;

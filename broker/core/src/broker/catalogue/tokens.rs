@@ -6,7 +6,7 @@ use crate::api::Fault;
 use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::{Admin, AdminChange, Catalogue, Record};
-use crate::share::Tenancy;
+use crate::share::{Tenancy, Use, short_of_memory};
 use std::sync::Arc;
 
 const TOKENS_MAX: usize = 10_000;
@@ -21,6 +21,14 @@ pub(super) fn keyring(admin: &Admin, tenancy: &Arc<Tenancy>, time: &Time) -> Arc
         keyring.require_tokens();
     }
     Arc::new(keyring)
+}
+
+fn no_room(tokens: usize) -> Fault {
+    if tokens < TOKENS_MAX {
+        let why = "there is no memory for another token; revoke one, or raise the memory limit";
+        return short_of_memory(why.to_owned()).into();
+    }
+    Fault::Invalid(format!("there are {TOKENS_MAX} valid tokens, and no more are allowed").into())
 }
 
 impl Store {
@@ -48,11 +56,11 @@ impl Store {
             return Err(Fault::Invalid(why.into()).into());
         }
         let tokens = &keeper.catalogue.admin().tokens;
-        if tokens.len() >= TOKENS_MAX {
+        let (account, used) = (&self.registry.memory, self.keyring.memory());
+        if tokens.len() >= TOKENS_MAX || used >= account.set_and_bound(Use::Tokens, used, 8) {
             let ends = tokens.values().filter_map(|old| Some((old.grant.expires_ms?, old.sha256)));
             let Some((_, expired)) = ends.min().filter(|(end, _)| *end <= created_ms) else {
-                let why = format!("there are {TOKENS_MAX} valid tokens, and no more are allowed");
-                return Err(Fault::Invalid(why.into()).into());
+                return Err(no_room(tokens.len()).into());
             };
             self.remove_token(&mut keeper, expired, "removed: it has expired").await?;
         }

@@ -66,7 +66,7 @@ impl<D: Sink> Shard<D> {
     pub(crate) fn charge(&mut self, queue: QueueId) {
         if let Some((state, runtime)) = self.state.queue(queue).zip(self.queues.get_mut(&queue)) {
             let mut new = state.memory();
-            new.queues += self.state.schedule_memory(queue);
+            new.queues += self.state.schedule_memory(queue) + runtime.settings_memory;
             self.memory.replace(std::mem::replace(&mut runtime.memory, new), new);
         }
     }

@@ -253,6 +253,7 @@ impl<D: Sink> Shard<D> {
         match self.queues.get_mut(&meta.id) {
             Some(runtime) => {
                 runtime.has_groups |= meta.extra.groups;
+                runtime.settings_memory = crate::state::memory::of_settings(&meta.settings);
                 runtime.meta = meta;
             }
             None => drop(self.queues.insert(meta.id, Runtime::new(meta))),

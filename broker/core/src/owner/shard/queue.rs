@@ -233,12 +233,15 @@ pub(crate) struct Runtime {
     pub(crate) held_back: HeldBack,
     /// What its state is charged with.
     pub(crate) memory: crate::share::StateBytes,
+    /// The part of that charge which changes only with the settings.
+    pub(crate) settings_memory: u64,
 }
 
 impl Runtime {
     pub(crate) fn new(meta: QueueEntry) -> Self {
         Self {
             has_groups: meta.extra.groups,
+            settings_memory: crate::state::memory::of_settings(&meta.settings),
             meta,
             newer: None,
             lanes: BTreeMap::new(),

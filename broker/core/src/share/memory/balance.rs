@@ -58,8 +58,17 @@ impl Balance {
 
     /// New work leaves room for the deliveries that finish it. A running job may go a little further.
     pub(crate) fn free_for_queues(&self, is_follow_up: bool) -> u64 {
-        let most = self.limit / 4 + if is_follow_up { self.limit / 32 } else { 0 };
+        let most = match is_follow_up {
+            true => self.limit / 4 + self.limit / 32,
+            false => self.most_for(self.state.queues, self.limit / 4),
+        };
         self.free_for_state().min(most.saturating_sub(self.state.queues))
+    }
+
+    /// How far a use that has `own` bytes may grow towards its bound `max`. The bounds add up to more than the limit, so each use
+    /// takes only half of the free memory. An eighth of its bound keeps it working when other programs take the memory.
+    pub(crate) fn most_for(&self, own: u64, max: u64) -> u64 {
+        own.saturating_add(self.free() / 2).clamp(max / 8, max)
     }
 
     /// How much more a queue may take that has `own` bytes, while its tenant has `tenant` bytes.
@@ -136,6 +145,16 @@ mod tests {
         let full = with(StateBytes { entries: 0, queues: 75 * MIB }, 0);
         assert_eq!((full.free_for_queues(false), full.free_for_entries()), (0, 25 * MIB));
         assert!((1..25 * MIB).contains(&full.free_for_queues(true)));
+    }
+
+    #[test]
+    fn bounds_that_exceed_the_limit_together_are_not_all_reached() {
+        let mut uses = [0; 8];
+        for at in (0..uses.len()).cycle().take(1_000) {
+            uses[at] = with(StateBytes::default(), uses.iter().sum()).most_for(uses[at], 50 * MIB);
+        }
+        assert_eq!((uses[0], uses[7]), (50 * MIB, 50 * MIB / 8));
+        assert!(uses.iter().sum::<u64>() < 270 * MIB, "{uses:?}");
     }
 
     #[test]

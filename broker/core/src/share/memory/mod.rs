@@ -17,7 +17,7 @@ use std::time::Duration;
 pub enum Use {
     /// Messages that are in flight, wait for a retry, or are dead.
     Entries,
-    /// Queues, and what publishes add to them: delays, unique keys, groups and schedules.
+    /// Queues with their settings, and what clients add to them: delays, unique keys, groups, schedules and sessions.
     Queues,
     /// The same two for the shards that other nodes lead. A failover can bring all of them here.
     RemoteEntries,
@@ -28,6 +28,7 @@ pub enum Use {
     Throttles,
     Results,
     Routing,
+    Tokens,
     Connections,
     /// Bodies of new work.
     Publishes,
@@ -49,6 +50,7 @@ const NAMES: [&str; Use::Deliveries as usize + 1] = [
     "throttles",
     "results",
     "routing",
+    "tokens",
     "connections",
     "publishes",
     "workers",
@@ -136,6 +138,13 @@ impl MemoryAccount {
         self.total.fetch_add(bytes.wrapping_sub(old), Relaxed);
     }
 
+    /// The same. Says how much that use may hold for now, of one of so many `parts` of the limit.
+    pub(crate) fn set_and_bound(&self, purpose: Use, bytes: usize, parts: u64) -> usize {
+        self.set(purpose, bytes as u64);
+        let most = self.balance().most_for(bytes as u64, self.limit / parts);
+        usize::try_from(most).unwrap_or(usize::MAX)
+    }
+
     pub(crate) fn note_measured(&self, reading: &MemoryReading) {
         if reading.limit > 0 {
             let remote = self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues);
@@ -197,6 +206,11 @@ impl Charge {
 
     pub fn set(&mut self, bytes: u64) {
         self.account.change(self.purpose, std::mem::replace(&mut self.bytes, bytes), bytes);
+    }
+
+    /// How far it may grow for now, towards `max`.
+    pub(crate) fn bound(&self, max: usize) -> usize {
+        usize::try_from(self.account.balance().most_for(self.bytes, max as u64)).unwrap_or(max)
     }
 
     /// Sets a shard's charge, and says how much that shard may keep if all shards together may keep one of so many `parts` of the

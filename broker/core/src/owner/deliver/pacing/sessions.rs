@@ -11,7 +11,7 @@ use crate::throttle::merge;
 use std::time::Duration;
 
 const SESSIONS_MAX: usize = 1_000;
-/// So many sessions of a queue may begin even while the reserve is low.
+/// So many sessions of a queue may begin even while the reserve or the memory is low.
 const FEW_SESSIONS: usize = 32;
 const LAPSE_MS: u32 = 60_000;
 
@@ -52,6 +52,10 @@ impl Deliveries {
         }) {
             let are_many =
                 shard.state.queue(queue).is_some_and(|of| of.sets().len() >= FEW_SESSIONS);
+            if old.is_none() && are_many && shard.memory.account().balance().free() == 0 {
+                let why = "there is no memory for another session of this queue's throttles";
+                return Err(crate::share::short_of_memory(why.to_owned()).into());
+            }
             if !throttles.is_empty() && shard.funds.is_low && are_many {
                 // Unlike other bookkeeping, it stays in snapshots.
                 shard.admit(Class::NewWork, 1)?;
