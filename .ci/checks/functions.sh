@@ -105,6 +105,11 @@ retries_on_full_disks() {
     python3 tools/clusterlab/brokers "$PROGRAM" retries --nacks 300000
 }
 
+memory_limits() {
+    .ci/checks/check-memory.sh "$PROGRAM"
+    JOBS=2000000 .ci/checks/check-memory.sh "$PROGRAM" outage
+}
+
 guides() {
     EXAMPLES=$TARGET_DIR/debug/examples scripts/broker-transcript.sh "$PROGRAM"
 }

@@ -28,6 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/pyth
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "amqp/tests"))
 import rabbitmq
 from case import LONG, OPEN, Case, Cluster, frame, method
+from control_group import MemoryGroup
 from pika.spec import Basic, Confirm, Connection
 from testkit import Broker, until
 
@@ -104,17 +105,13 @@ def together(clients: list[Client], act: Act, message: Message, each: int, watch
 class Memory(Case):
     def setUp(self) -> None:
         """Starts the broker in a control group, where it finds its limit by itself."""
-        own = re.search(r":memory:(.*)", Path("/proc/self/cgroup").read_text())
-        group = Path(f"/sys/fs/cgroup/memory{own[1]}" if own else "/sys/fs/cgroup") / f"plimsoll-{os.getpid()}"
         try:
-            group.mkdir()
-            self.addCleanup(group.rmdir)
-            (group / ("memory.limit_in_bytes" if own else "memory.max")).write_text(str(LIMIT_MIB * MIB))
+            group = MemoryGroup(LIMIT_MIB)
         except OSError as error:
             self.skipTest(f"it needs a control group: {error}")
+        self.addCleanup(group.close)
         self.port = self.free_port()
-        enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
-        self.broker = Broker("sh", "-c", enter, str(group), os.environ["PLIMSOLL"], flags=self.flags())
+        self.broker = Broker(*group.command(os.environ["PLIMSOLL"]), flags=self.flags())
         self.addCleanup(self.broker.close)
 
     def test_64_publishers(self) -> None:

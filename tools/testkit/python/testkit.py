@@ -255,14 +255,21 @@ class Broker:
         self._scratch.cleanup()
 
 
-def start_cluster(program: str, stack: ExitStack, *more: str, prepare: Callable[[Path], None] | None = None) -> list[Broker]:
+def start_cluster(
+    program: str,
+    stack: ExitStack,
+    *more: str,
+    prepare: Callable[[Path], None] | None = None,
+    command: Callable[[str], list[str]] = lambda program: [program],
+) -> list[Broker]:
+    """`command` gives the command that runs the program, once for each node."""
     secret = stack.enter_context(tempfile.NamedTemporaryFile("w"))
     print(os.urandom(32).hex(), file=secret, flush=True)
     nodes, flags = [], ["--secret-file", secret.name, *more]
     for _ in range(3):
         with socket.create_server(("127.0.0.1", 0)) as free:
             address = f"127.0.0.1:{free.getsockname()[1]}"
-        nodes.append(stack.enter_context(closing(Broker(program, flags=[*flags, "--cluster", address], prepare=prepare))))
+        nodes.append(stack.enter_context(closing(Broker(*command(program), flags=[*flags, "--cluster", address], prepare=prepare))))
         flags += ["--join", address]
     subprocess.run([program, "cluster", "status", "--wait", "--timeout", "40s", "--url", nodes[0].url], check=True, capture_output=True)
     return nodes
