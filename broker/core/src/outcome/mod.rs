@@ -130,7 +130,7 @@ impl State {
             let Self { kept, shards, shares, .. } = self;
             let all = shards.values().chain([&*kept]);
             if shares.valid_bytes == 0 {
-                shares.count(all.clone().flat_map(Kept::current), kept.max);
+                shares.count(all.clone().flat_map(Kept::current), max);
             }
             // Behind the first entry of each log, whatever the clock does. Otherwise this might not end.
             let last_ms =

@@ -70,6 +70,19 @@ mod tests {
     use crate::api::Seq;
 
     #[test]
+    fn without_free_memory_results_keep_an_eighth_of_their_budget() {
+        let account = Arc::new(share::MemoryAccount::new(32 << 20));
+        let _others = account.charge(share::Use::Connections, 32 << 20);
+        let memory = Some(account.charge(share::Use::Results, 0));
+        let mut state = State { kept: Kept::new(100_000), memory, ..State::default() };
+        for seq in 0..100 {
+            state.kept.add(entry(seq, 9));
+            state.make_room(&entry(0, 9).life.since);
+        }
+        assert_eq!(state.kept.iter().count(), 12);
+    }
+
+    #[test]
     fn a_tenant_with_many_queues_pushes_out_only_its_own_in_the_same_log_or_another() {
         for noisy_shard in [0, 1] {
             let mut state = State { kept: Kept::new(100_000), ..State::default() };
