@@ -43,8 +43,8 @@ class Mix(unittest.TestCase):
         self.limited.check_alive()
         self.say("drained")
 
-    def one_node(self, mebibytes, **options):
-        self.fill(mebibytes, **options)
+    def one_node(self, mebibytes):
+        self.fill(mebibytes)
         self.limited.restart(self.limited.nodes)
         self.drain()
 
@@ -55,7 +55,8 @@ class Mix(unittest.TestCase):
         self.one_node(256)
 
     def test_a_follower_takes_over_all_shards(self):
-        self.fill(256, nodes=3)
+        # Every node has all bindings and tokens, so a takeover adds none. They would take most of the time.
+        self.fill(256, nodes=3, kinds=[kind for kind in loads.ALL if kind not in (loads.Bindings, loads.Tokens)])
         client = Client(self.limited, 2)
         self.addCleanup(client.close)
         last = client.ask("GET", "cluster")["node"]
