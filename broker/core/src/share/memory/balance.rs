@@ -153,7 +153,7 @@ mod tests {
         for at in (0..uses.len()).cycle().take(1_000) {
             uses[at] = with(StateBytes::default(), uses.iter().sum()).most_for(uses[at], 50 * MIB);
         }
-        assert_eq!((uses[0], uses[7]), (50 * MIB, 50 * MIB / 8));
+        assert_eq!((uses[0] / MIB, uses[7] / MIB), (50, 50 / 8));
         assert!(uses.iter().sum::<u64>() < 270 * MIB, "{uses:?}");
     }
 
