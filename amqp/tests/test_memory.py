@@ -1,5 +1,6 @@
 """The account of memory, over HTTP and AMQP, under a configured limit. check-memory.sh has the cases in a real control group."""
 
+import itertools
 import json
 import os
 import subprocess
@@ -89,12 +90,13 @@ class Shares(Memory):
 
     def test_large_settings_count_for_their_queue(self):
         script = "function on_enqueue(msg) return {} end --" + "x" * 16_000
+        weights, numbers = {f"{key:0250}": 2 for key in range(64)}, itertools.count()
         with closing(self.broker.connect()) as link:
             statuses = [link.send(f"PUT /api/v1/queue/q{number}", {"on_enqueue": script}).status for number in range(160)]
             self.assertEqual((statuses[0], statuses[-1]), (201, 429))
-            self.broker.ask("PATCH", "queue/q0", on_enqueue=None, lease_ms=1000)
-            until(lambda: link.send("PUT /api/v1/queue/plain").status == 201)
-            self.assertEqual(link.send("PATCH /api/v1/queue/plain", {"on_enqueue": script}).status, 429)
+            until(lambda: link.send(f"PUT /api/v1/queue/plain{next(numbers)}").status == 429)
+            self.assertEqual(link.send("PATCH /api/v1/queue/q0", {"fairness_weights": weights}).status, 429)
+            self.broker.ask("PATCH", "queue/q0", on_enqueue=None)
 
     def test_tokens_end_at_their_share(self):
         self.broker.token = self.broker.create_token(rights=["admin"])["token"]
