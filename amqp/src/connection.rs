@@ -48,7 +48,7 @@ const INCOMPLETE_MAX: usize = 8 << 20;
 /// A smaller body counts as a part of its connection.
 const SMALL_BODY: usize = 8 << 10;
 /// About the memory of an idle channel, and how many a connection may always have.
-const CHANNEL: u64 = 6 << 10;
+const CHANNEL: u64 = 10 << 10;
 const CHANNELS_MIN: usize = 4;
 /// Reading also stops while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 8 << 20;

@@ -120,7 +120,8 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
             queues.refusals.log(client, "it waits until there is memory for another connection");
             sleep(Duration::from_secs(1)).await;
         }
-        let (counted, count) = connections.count();
+        let (mut counted, count) = connections.count();
+        counted.speaks(false, tls.is_some());
         let made_room = connections.are_many() && connections.make_room();
         if made_room {
             // Lets that connection close before more descriptors are taken.

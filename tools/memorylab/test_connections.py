@@ -47,6 +47,29 @@ class Connections(unittest.TestCase):
         for _ in range(50):
             self.client.publish("jobs", [{"payload": "x" * BODY}] * 30)
 
+    def test_the_account_is_not_below_the_heap(self):
+        """The broker measures only once a second. Until then it admits connections by what it has charged for them."""
+
+        def heap_beyond_charges():
+            metrics = self.limited.metrics()
+            return metrics["allocator_used_bytes"] - metrics['memory_account_bytes{use="connections"}']
+
+        http_port = int(self.limited.nodes[0].url.rpartition(":")[2])
+        channels = b"".join(method(number, Channel.Open()) for number in range(2, 10))
+        kinds = {
+            "channels": (self.limited.amqp_port, LOGIN + channels),
+            "consumers": (self.limited.amqp_port, LOGIN + method(1, Basic.Consume(queue="jobs"))),
+            "streams": (http_port, STREAM),
+            "receives": (http_port, STREAM.replace(b"stream", b"receive").replace(b"15", b"17").replace(b'"credit":1000', b'"wait_ms":20000')),
+        }
+        for kind, (port, request) in kinds.items():
+            before = heap_beyond_charges()
+            for _ in range(200):
+                self.enterContext(socket.create_connection(("127.0.0.1", port))).sendall(request)
+            time.sleep(3)
+            with self.subTest(kind):
+                self.assertLess((heap_beyond_charges() - before) / 200, 2_000)
+
     def test_publishers(self):
         self.leak(self.limited.amqp_port, LOGIN + method(1, Confirm.Select()) + PUBLISH)
 

@@ -361,7 +361,8 @@ async fn accept(
             }
         };
         failing = false;
-        let (counted, count) = entry.common.connections.count();
+        let (mut counted, count) = entry.common.connections.count();
+        counted.speaks(true, listen.tls.is_some());
         let are_many = entry.common.connections.are_many();
         let made_room = are_many && entry.needs_tokens() && entry.common.connections.make_room();
         if made_room {

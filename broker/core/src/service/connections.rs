@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// About the memory of an idle connection.
-const CONNECTION: u64 = 12 << 10;
+/// About the memory of an idle connection over AMQP, and what HTTP and TLS add. `tools/memorylab` holds these against the heap.
+const CONNECTION: u64 = 8 << 10;
+const HTTP: u64 = 40 << 10;
+const TLS: u64 = 16 << 10;
 
 /// The open connections. They are counted before there is a broker, too.
 #[derive(Debug)]
@@ -25,7 +27,17 @@ pub struct Connections {
 #[derive(Debug)]
 pub struct Counted {
     connections: Arc<Connections>,
-    _memory: Option<Charge>,
+    memory: Option<Charge>,
+}
+
+impl Counted {
+    /// Charges the memory of the protocols that the connection speaks.
+    #[doc(hidden)]
+    pub fn speaks(&mut self, is_http: bool, has_tls: bool) {
+        if let Some(memory) = &mut self.memory {
+            memory.set(CONNECTION + HTTP * u64::from(is_http) + TLS * u64::from(has_tls));
+        }
+    }
 }
 
 impl Drop for Counted {
@@ -81,10 +93,7 @@ impl Connections {
     /// One more connection, with how many there are now.
     pub fn count(self: &Arc<Self>) -> (Counted, usize) {
         let memory = self.memory.get().map(|account| account.charge(Use::Connections, CONNECTION));
-        (
-            Counted { connections: Arc::clone(self), _memory: memory },
-            self.open.fetch_add(1, Relaxed) + 1,
-        )
+        (Counted { connections: Arc::clone(self), memory }, self.open.fetch_add(1, Relaxed) + 1)
     }
 
     /// Lists a connection as not logged in. It must close if the receiver gets a value.

@@ -87,6 +87,9 @@ pub(super) fn asked(request: ReceiveRequest) -> Result<(Receive, Option<Declarat
 
 pub(super) async fn receive(mut call: Call<'_>) -> Given {
     let (ask, declaration) = asked(call.json_or_default().await?)?;
+    // A connection of HTTP/1 has paid for its one request.
+    let waits_beside_others = call.parts.version >= http::Version::HTTP_2 && !ask.wait.is_zero();
+    let _memory = waits_beside_others.then(|| call.admit_consumer()).transpose()?;
     let Received { messages, why, ends_in, hand_off } =
         call.caller.receive(call.queue()?, ask, declaration).await?;
     let large = bytes_in(messages.iter().map(|of| &of.message));

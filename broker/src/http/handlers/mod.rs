@@ -31,14 +31,16 @@ use super::link::Link;
 use super::route::{Endpoint, Route};
 use super::watch::Peer;
 use super::wire::request;
-use crate::api::Seq;
+use crate::api::{Fault, Seq};
 use crate::json;
 use crate::name::QueueName;
 use crate::service::{Caller, Error, Hold, Operation};
 use bytes::Bytes;
-use http::header::{CONTENT_ENCODING, IF_MATCH, TRANSFER_ENCODING};
+use http::header::{CONNECTION, CONTENT_ENCODING, IF_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Version};
 use percent_encoding::percent_decode_str;
+use plimsoll_broker_core::share::{Charge, Use};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
@@ -103,6 +105,21 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
 impl Call<'_> {
     pub(super) const fn asker(&self) -> Asker<'_> {
         Asker { front: self.front, caller: self.caller, parts: self.parts, id: self.id }
+    }
+
+    /// Charges a consumer that waits beside its connection's request. The refusal closes a connection of HTTP/1, which leaves that
+    /// memory to probes and operators.
+    fn admit_consumer(&self) -> Result<Charge, Problem> {
+        const CONSUMER: u64 = 14 << 10;
+        let account = self.front.service.memory_account();
+        if account.admits_connection(false) {
+            return Ok(account.charge(Use::Connections, CONSUMER));
+        }
+        let why = "the broker has no memory for another consumer; try again later";
+        let problem = Problem::from(Fault::Unavailable(why.into()));
+        let close = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("close"))]);
+        let headers = (self.parts.version < Version::HTTP_2).then(|| Box::new(close));
+        Err(Problem { headers, ..problem })
     }
 
     fn throttle(&self) -> Result<&QueueName, Problem> {

@@ -13,6 +13,7 @@ use crate::http::wire::{
 };
 use crate::service::{Caller, End, Error, Sink, Subscribe, Subscription};
 use http::header::ACCEPT;
+use plimsoll_broker_core::share::Charge;
 use std::sync::Arc;
 
 /// Writes a subscription to its response.
@@ -22,6 +23,7 @@ struct Stream {
     party: String,
     encoding: Encoding,
     sequel: Sequel,
+    _memory: Charge,
 }
 
 pub(super) async fn open(mut call: Call<'_>) -> Given {
@@ -31,6 +33,7 @@ pub(super) async fn open(mut call: Call<'_>) -> Given {
     let (ask, declaration) = asked(ask)?;
     let (name, credit) = (call.id.to_owned(), credit.unwrap_or(1));
     let request = Subscribe { name, credit, lease: ask.lease, consumer: ask.consumer, declaration };
+    let memory = call.admit_consumer()?;
     // Before the response begins, so that a queue that cannot deliver gets its usual status.
     let subscription = call.caller.subscribe(call.queue()?, request).await?;
     let accept = call.parts.headers.get_all(ACCEPT).iter().filter_map(|of| of.to_str().ok());
@@ -38,7 +41,8 @@ pub(super) async fn open(mut call: Call<'_>) -> Given {
     let opening = encoding.notice(&StreamNotice::Open { stream: call.id });
     let (answer, sequel) = Answer::typed(encoding.media_type(), opening).continued(call.peer);
     let (front, party) = (Arc::clone(call.front), call.caller.party(call.queue.as_ref()));
-    let stream = Stream { front, caller: call.caller.clone(), party, encoding, sequel };
+    let stream =
+        Stream { front, caller: call.caller.clone(), party, encoding, sequel, _memory: memory };
     tokio::spawn(stream.run(subscription, call.id.to_owned()));
     Ok(answer)
 }
