@@ -13,7 +13,7 @@ use std::time::Duration;
 use testkit::asynchronous::until;
 use tokio::time::{sleep, timeout};
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 /// Longer than anything may take here.
 const LONG: Duration = Duration::from_secs(25);
 
@@ -406,7 +406,8 @@ async fn a_disk_that_is_read_only_or_fails_is_not_called_full() {
             ready().await.status == 503
         })
         .await;
-        let told = [ready().await.text().to_string(), broker.troubled().remove(0).1];
+        let unanswered = broker.pause(&jobs, false).await.unwrap_err().to_string();
+        let told = [ready().await.text().to_string(), broker.troubled().remove(0).1, unanswered];
         assert!(told.iter().all(|why| why.to_lowercase().contains(cause)), "{told:?}");
         assert!(told.iter().all(|why| !why.contains("space")), "{told:?}");
         fs.clear_faults();

@@ -330,7 +330,8 @@ impl Broker {
         command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
     ) -> Result<T, Fault> {
         let asked = owners::ask(&listed.owner, |answer| command(listed.id, answer));
-        let answer = in_time(time, asked).await;
+        let answer = tokio::time::timeout(time, asked).await;
+        let answer = answer.unwrap_or_else(|_| Err(no_answer(time, listed.trouble())));
         answer.map_err(|fault| self.or_deleted(name, listed.id, fault))
     }
 
@@ -665,13 +666,12 @@ async fn in_time<T>(
     time: Duration,
     work: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
-    tokio::time::timeout(time, work).await.unwrap_or_else(|_| {
-        let said = format!(
-            "no answer within {} s: the disk does not respond, or cannot be written",
-            time.as_secs()
-        );
-        Err(Fault::Unknown(said.into()))
-    })
+    tokio::time::timeout(time, work).await.unwrap_or_else(|_| Err(no_answer(time, None)))
+}
+
+fn no_answer(time: Duration, cause: Option<String>) -> Fault {
+    let cause = cause.as_deref().unwrap_or("the disk does not respond, or cannot be written");
+    Fault::Unknown(format!("no answer within {} s: {cause}", time.as_secs()).into())
 }
 
 /// Runs to its end even if nobody waits for it any more.

@@ -153,7 +153,7 @@ impl Listed {
                 dead: self.dead.load(Ordering::Relaxed),
             },
             paused: self.paused.load(Ordering::Relaxed),
-            trouble: lock(&self.trouble).as_ref().map(|(_, why)| why.clone()),
+            trouble: self.trouble(),
         }
     }
 
@@ -226,6 +226,11 @@ impl Listed {
     /// It cannot be read or written: its counts are not known.
     pub(crate) fn is_troubled(&self) -> bool {
         lock(&self.trouble).is_some()
+    }
+
+    /// Why the queue cannot be read or written.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        lock(&self.trouble).as_ref().map(|(_, why)| why.clone())
     }
 }
 
