@@ -37,6 +37,9 @@ class Memory(Case):
     def counts(self, queue):
         return self.broker.ask("GET", f"queue/{queue}")["messages"]
 
+    def queues_short_of_memory(self):
+        return [item.get("queue") for item in self.broker.ask("GET", "attention")["items"] if item["reason"] == "memory"]
+
     def explain(self, queue):
         return json.dumps(self.broker.ask("GET", f"queue/{queue}/explain"))
 
@@ -96,6 +99,9 @@ class Shares(Memory):
             self.assertEqual((statuses[0], statuses[-1]), (201, 429))
             until(lambda: link.send(f"PUT /api/v1/queue/plain{next(numbers)}").status == 429)
             self.assertEqual(link.send("PATCH /api/v1/queue/q0", {"fairness_weights": weights}).status, 429)
+            # These queues are empty, so a purge would not help them.
+            self.assertIn("delete unused queues", self.explain("q1"))
+            until(lambda: self.queues_short_of_memory() == [None])
             self.broker.ask("PATCH", "queue/q0", on_enqueue=None)
 
     def test_tokens_end_at_their_share(self):

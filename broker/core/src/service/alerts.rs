@@ -4,6 +4,7 @@ use super::Service;
 use super::lately::Refusing;
 use crate::activity::{Concern, Figures};
 use crate::api::AttentionItem;
+use crate::share::NO_MEMORY_FOR_QUEUES;
 use crate::task::{Boxed, boxed, spawn_blocking};
 use crate::tree::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,14 +50,18 @@ fn of_queues<'a>(
             }
             let Some(since_ms) = alert_since(concern, queue, now_ms) else { continue };
             let (alike, name) = (items.entry(concern).or_default(), queue.summary.name.as_str());
-            if alike.len() < QUEUES_MAX && known.insert((waits.reason, name.to_owned())) {
+            // One item stands for all queues that are not the cause.
+            let name = (waits.detail != NO_MEMORY_FOR_QUEUES).then(|| name.to_owned());
+            if alike.len() < QUEUES_MAX
+                && known.insert((waits.reason, name.clone().unwrap_or_default()))
+            {
                 let item = AttentionItem::new(
                     waits.reason,
                     concern.level(),
                     since_ms,
                     waits.detail.clone(),
                 );
-                alike.push(AttentionItem { queue: Some(name.to_owned()), ..item });
+                alike.push(AttentionItem { queue: name, ..item });
             }
         }
     }

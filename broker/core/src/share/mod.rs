@@ -7,7 +7,7 @@ mod stored;
 mod tenancy;
 
 pub(crate) use follow_ups::{Backlog, Disks, Growth, JobRoom, QueueGrowth};
-pub(crate) use memory::{Balance, StateBytes, short_of_memory};
+pub(crate) use memory::{Balance, NO_MEMORY_FOR_QUEUES, StateBytes, short_of_memory};
 pub use memory::{Charge, MemoryAccount, Use};
 pub use pool::{Oversize, Pool, Taken, Tenant};
 pub(crate) use stored::StoredBytes;

@@ -9,7 +9,7 @@ use crate::audit::counted;
 use crate::logs::Log;
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{self, Deliveries};
-use crate::owner::publish::NO_MEMORY;
+use crate::owner::publish::no_memory;
 use crate::owner::publish::{Publishes, Stop};
 use crate::owner::shard::Shard;
 use crate::state::memory::ENTRY;
@@ -146,7 +146,7 @@ fn explained(
         explained.publish.push(Waits { reason: "storage", detail: why, ends_in: None });
     }
     if shard.room_for_state(queue, ENTRY, false) < ENTRY {
-        explained.publish.push(Waits::new("memory", NO_MEMORY.to_owned()));
+        explained.publish.push(Waits::new("memory", no_memory(shard, queue)));
     }
     explained.publish.extend(shard.refused_schedules.get(&queue).cloned());
     let ask =

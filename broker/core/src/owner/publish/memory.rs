@@ -6,12 +6,21 @@ use super::{Sink, groups};
 use crate::api::group::{Role, is_role};
 use crate::api::{Fault, NewMessage, QueueId};
 use crate::owner::shard::Shard;
-use crate::share::short_of_memory;
+use crate::share::{NO_MEMORY_FOR_QUEUES, short_of_memory};
 use crate::state::memory::ENTRY;
 
-/// Why such publishes are refused.
-pub(crate) const NO_MEMORY: &str = "the queue has its share of the memory, and takes no more messages with a delay, a unique key, \
-    a group or a new priority; finish or purge messages, or raise the memory limit";
+/// Why such publishes are refused. Purging helps only a queue whose own messages take memory.
+pub(crate) fn no_memory(shard: &Shard<impl Sink>, queue: QueueId) -> String {
+    let has_own = shard.state.queue(queue).is_some_and(|state| state.memory().queues > 0);
+    let why = match has_own {
+        true => {
+            "the queue has its share of the memory, and takes no more messages with a delay, a unique key, a group or a new \
+             priority; finish or purge messages, or raise the memory limit"
+        }
+        false => NO_MEMORY_FOR_QUEUES,
+    };
+    why.to_owned()
+}
 
 fn bytes(shard: &Shard<impl Sink>, queue: QueueId, message: &NewMessage) -> u64 {
     let Some(state) = shard.state.queue(queue) else { return 0 };
@@ -54,5 +63,5 @@ pub(super) fn admit(
         let fit = fit.count();
         picks.truncate(fit);
     }
-    if picks.is_empty() { Err(short_of_memory(NO_MEMORY.to_owned()).into()) } else { Ok(()) }
+    if picks.is_empty() { Err(short_of_memory(no_memory(shard, job.queue)).into()) } else { Ok(()) }
 }

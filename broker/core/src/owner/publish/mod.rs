@@ -24,7 +24,7 @@ mod write_path;
 pub(super) use admit::full_fault;
 pub(super) use capacity::Stop;
 pub(super) use idempotency::knows_keys;
-pub(super) use memory::NO_MEMORY;
+pub(super) use memory::no_memory;
 
 use super::deliver::{self, Deliveries, FollowUp};
 use super::shard::{Mode, Runtime, Shard};

@@ -229,6 +229,10 @@ impl Drop for Charge {
     }
 }
 
+/// Why a queue has no room although its own messages take no memory. It is the same for all such queues.
+pub(crate) const NO_MEMORY_FOR_QUEUES: &str = "the broker's queues take all their memory, so messages with a delay, a unique key, a group \
+    or a new priority are refused; delete unused queues or schedules, drain other queues, or raise the memory limit";
+
 /// The refusal of new work for which there is no memory.
 pub(crate) fn short_of_memory(detail: String) -> Limited {
     let (reason, class) = (LimitReason::Memory, WriteClass::Publish);
