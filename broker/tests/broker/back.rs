@@ -11,7 +11,7 @@ use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn to(queue: &str) -> QueueSettings {
     QueueSettings { dead_letter_queue: Some(queue.to_owned()), ..QueueSettings::default() }

@@ -7,7 +7,7 @@ use plimsoll_broker::event::DeadReason;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 /// Takes the next message, and ends its delivery with a word.
 async fn fail(broker: &Broker, queue: &QueueName, verb: Verb, error: Option<&str>) {

@@ -8,7 +8,7 @@ use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn of(key: &str, count: usize) -> Vec<NewMessage> {
     let one = || NewMessage { fairness_key: Some(key.to_owned()), ..message(key) };

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn keyed(key: &str, payload: &str) -> NewMessage {
     NewMessage { key: Some(key.to_owned()), ..message(payload) }

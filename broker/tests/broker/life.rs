@@ -13,7 +13,7 @@ use plimsoll_broker::name::QueueName;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn q1_what_was_confirmed_is_delivered_in_order_and_is_gone_when_acknowledged() {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn limits(max_messages: u64, max_bytes: u64, overflow: Overflow) -> QueueSettings {
     QueueSettings { max_messages, max_bytes, overflow, ..QueueSettings::default() }

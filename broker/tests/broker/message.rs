@@ -10,7 +10,7 @@ use plimsoll_broker::event::DeadReason;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 const THREE_DAYS_MS: u64 = 3 * 24 * 60 * 60 * 1_000;
 
 async fn send(broker: &Broker, queue: &QueueName, message: NewMessage) -> Seq {

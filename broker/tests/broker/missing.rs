@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 const QUEUE: &str = "data/logs/broker/queue/0000000000000001";
 
 async fn stop(broker: Broker) {

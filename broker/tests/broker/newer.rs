@@ -8,7 +8,7 @@ use plimsoll_broker::broker::Broker;
 use std::path::Path;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 /// With so little that a snapshot of the events would be due at once.
 async fn start(dir: &Path) -> Broker {

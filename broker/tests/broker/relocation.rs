@@ -8,7 +8,7 @@ use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 /// What a queue's files may take with a few messages in it: some of its 64 KiB files.
 const FEW_FILES: u64 = 6 * (64 << 10);
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn options(fs: &SimFileSystem) -> BrokerOptions {
     let mut options = on_disk(fs);

@@ -10,7 +10,7 @@ use plimsoll_broker::name::QueueName;
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-const SOON: Duration = Duration::from_secs(5);
+const SOON: Duration = testkit::PATIENCE;
 
 fn to(queue: &str) -> QueueSettings {
     QueueSettings { dead_letter_queue: Some(queue.to_owned()), ..QueueSettings::default() }
@@ -158,7 +158,7 @@ async fn a_dead_letter_that_is_too_large_lets_others_pass() {
     reject(&broker, 3).await;
     let mut got = Vec::new();
     while got.len() < 2 {
-        got.extend(receive(&broker, &grave, 9, 4 * SOON).await);
+        got.extend(receive(&broker, &grave, 9, SOON).await);
     }
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["a", "b"]);
     // A dead letter is removed only after its copy can be received.

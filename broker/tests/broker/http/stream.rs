@@ -87,10 +87,12 @@ async fn a_quiet_stream_stays_and_one_that_is_not_read_is_cut() {
     served.declare("jobs").await;
     let mut quiet = served.stream("jobs", json!({})).await.0;
     tokio::time::sleep(short * 8).await;
+    // So small that the socket takes it, however late this test reads.
+    served.publish("jobs", "x").await;
+    assert_eq!(quiet.message().await["id"], "1");
     for _ in 0..30 {
         served.publish("jobs", vec![b'x'; 200 << 10]).await;
     }
-    assert_eq!(quiet.message().await["id"], "1");
     let mut deaf = served.connect_small().await;
     deaf.send(request("POST", STREAM, "", br#"{"credit":100}"#)).await;
     until("the cut", async || served.broker.stats().undone > 0).await;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub const SOON: Duration = Duration::from_secs(5);
+pub const SOON: Duration = testkit::PATIENCE;
 
 /// A disk and a clock for brokers that always use their shards' logs.
 pub struct Machine {

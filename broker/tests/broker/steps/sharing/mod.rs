@@ -85,7 +85,7 @@ async fn an_old_message_moves_and_keeps_its_time() {
             next_tick(&broker).await;
         }
     };
-    tokio::time::timeout(12 * SOON, moved).await.unwrap();
+    tokio::time::timeout(2 * SOON, moved).await.unwrap();
     assert_eq!(broker.peek(&name("jobs"), 30).await.unwrap(), before);
 }
 
