@@ -1,7 +1,10 @@
-//! Makes the calls, and settles their deliveries as the breaker of each key says.
+//! Makes the calls, and settles their deliveries as the breakers say.
+//!
+//! Each key has a breaker for its messages. The queue has one more, which takes each key for a message: it opens when several keys fail
+//! in a row. Without it, an outage would cost each of thousands of keys its own row of failures.
 
 use super::Forward;
-use super::breaker::{Breaker, Ended, MOMENT, Overall, Step, Timing};
+use super::breaker::{Breaker, Ended, MOMENT, ROW, Step, Timing};
 use super::job::{Aside, Job, Report};
 use super::request::Template;
 use super::vendors;
@@ -14,6 +17,7 @@ use plimsoll_client::{
     Advice, Delivery, Error, Key, Nack, Pacer, QueueSettings, QueueView, Stored, Target,
 };
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SetOnce};
@@ -28,11 +32,6 @@ const QUOTED_MAX: usize = 200;
 const LANES_MAX: usize = 10_000;
 /// The most messages that are aside.
 const ASIDE_MAX: usize = 256;
-/// While all calls fail, each further key makes a hold so much longer. Otherwise many keys would probe without a pause.
-const PER_KEY: Duration = Duration::from_millis(100);
-
-/// What a message has for the keys of the queue's throttles.
-type Values = Vec<Option<String>>;
 
 /// The calls for one key, so that one customer's trouble does not stop the others.
 #[derive(Debug)]
@@ -47,7 +46,7 @@ struct Lane {
 pub(super) enum Event {
     Called(Box<(Job, Instant, Result<Response<Bytes>, Error>)>),
     Settled(Report),
-    /// With the time that the broker took.
+    /// With the time for which the message kept another from being delivered.
     Postponed(Option<Report>, Duration),
 }
 
@@ -59,14 +58,19 @@ pub(super) struct Caller<'a> {
     template: Template,
     settings: QueueSettings,
     timing: Timing,
-    pub(super) overall: Overall,
+    /// The calls that have failed since the last success, except for rate limits.
+    pub(super) failures: u32,
+    /// The messages that were rejected since then, except by `--message-error`.
+    rejected: usize,
     key: Vec<Key>,
-    lanes: HashMap<Values, Lane>,
+    hasher: RandomState,
+    /// By the hash of the key's values.
+    lanes: HashMap<u64, Lane>,
     lanes_max: usize,
+    breaker: Breaker,
+    /// Why the queue waits.
+    error: Option<String>,
     aside: Arc<Aside>,
-    /// No message is postponed to before then. They go ahead of new ones, and would take all the time of a slow broker.
-    next_return: Instant,
-    is_unreachable: bool,
     has_advised: bool,
 }
 
@@ -87,20 +91,22 @@ impl<'a> Caller<'a> {
             target: Arc::new(target),
             template,
             timing: Timing::new(Duration::from_millis(spacing), options.probe_interval),
-            overall: Overall::default(),
+            failures: 0,
+            rejected: 0,
+            hasher: RandomState::new(),
             key: throttles.flat_map(|of| of.key.clone()).collect(),
             lanes: HashMap::new(),
             lanes_max: LANES_MAX,
             aside: Arc::new(Aside { places: Semaphore::new(room), stop: SetOnce::new() }),
-            next_return: Instant::now(),
+            breaker: Breaker::new(Instant::now()),
+            error: None,
             settings: view.settings,
-            is_unreachable: false,
             has_advised: false,
         }
     }
 
     pub(super) fn arrive(&mut self, delivery: Delivery) {
-        let (key, now) = (self.values(&delivery), Instant::now());
+        let (key, now) = (self.key_of(&delivery), Instant::now());
         let mut job = Job::new(delivery);
         if let Err(why) = self.template.headers(&job.delivery, job.delivery.attempts) {
             job.error = Some(why);
@@ -110,88 +116,118 @@ impl<'a> Caller<'a> {
             self.lanes.retain(|_, lane| !lane.breaker.may_be_forgotten(now));
             self.lanes_max = LANES_MAX.max(self.lanes.len() * 2);
         }
-        let (id, overall) = (job.delivery.id, self.overall);
-        let Lane { pacer, breaker, error } = self.lane(key, now);
-        let step = breaker.arrive(id, overall, now, || {
-            let turn = pacer.try_ready().inspect_err(|paced| *error = Some(paced.to_string()));
-            turn.map_err(|paced| paced.wait)
-        });
+        let (id, timing) = (job.delivery.id, self.timing);
+        match self.breaker.admit(key, timing, now) {
+            Step::Wait(time) => {
+                job.error.clone_from(&self.error);
+                return self.hold(job, time, Nack::hold_queue);
+            }
+            Step::Postpone(time) => {
+                job.error = self.breaker.error(key);
+                // Without keys there is no other one to go first.
+                if !self.key.is_empty() {
+                    return self.hold(job, time, Nack::hold);
+                }
+            }
+            Step::Call | Step::Settle(_) => {}
+        }
+        let lane = self.lane(key, now);
+        let mut step = lane.breaker.admit(id, timing, now);
+        // The message waits in the broker. Here it would go out in a burst that no throttle has counted.
+        if step == Step::Call
+            && let Err(paced) = lane.pacer.try_ready()
+        {
+            (step, lane.error) = (Step::Wait(paced.wait), Some(paced.to_string()));
+        }
         if let Step::Postpone(time) = step {
-            job.error = breaker.error(id).cloned();
+            job.error = lane.breaker.error(id);
             return self.postpone(job, time, false);
         }
-        job.error = error.as_ref().filter(|_| step != Step::Call).cloned();
+        job.error = lane.error.clone().filter(|_| step != Step::Call);
+        if step == Step::Call {
+            lane.breaker.begin(now);
+            self.breaker.begin(now);
+        }
         self.start(job, step);
     }
 
     /// Takes what a task has returned.
     pub(super) fn handle(&mut self, event: Event) -> Option<Report> {
-        let (mut job, begun, response) = match event {
-            Event::Called(called) => *called,
-            Event::Settled(report) => return Some(report),
-            Event::Postponed(report, took) => {
-                // Its delivery takes about as long again, and as much is left to others.
-                let at_once = u32::try_from(self.options.concurrency).unwrap_or(1);
-                let share = took.min(Duration::from_secs(1)) * 4 / at_once;
-                self.next_return = self.next_return.max(Instant::now()) + share;
-                return report;
+        match event {
+            Event::Called(called) => {
+                let (job, begun, response) = *called;
+                self.finish(job, begun, response);
+                None
             }
-        };
+            Event::Settled(report) => Some(report),
+            Event::Postponed(report, took) => {
+                // A moving average, so that one slow response does not lengthen many waits.
+                let at_once = u32::try_from(self.options.concurrency).unwrap_or(1);
+                self.timing.pace = (self.timing.pace * 3 + took / at_once) / 4;
+                report
+            }
+        }
+    }
+
+    fn finish(&mut self, mut job: Job, begun: Instant, response: Result<Response<Bytes>, Error>) {
+        let own = &self.options.message_error;
         let outcome = match &response {
-            Ok(response) => verdict::of(response, &self.options.message_error),
+            Ok(response) => verdict::of(response, own),
             Err(error) if error.advice() == Advice::Retry => Outcome::Unreachable,
-            Err(_) if self.options.message_error.iter().any(|of| of.contains(&408)) => {
+            Err(_) if own.iter().any(|named| named.contains(&408)) => {
                 Outcome::Sure(Verdict::Failed)
             }
             Err(_) => Outcome::Failed(Verdict::Failed),
         };
-        let (is_done, is_limited) =
-            (outcome == Outcome::Sure(Verdict::Done), matches!(outcome, Outcome::Limited(_)));
-        if is_done {
-            self.overall =
-                Overall { succeeded: self.overall.succeeded.max(Some(begun)), failures: 0 };
-        } else if !is_limited {
-            self.overall.failures = self.overall.failures.saturating_add(1);
+        job.status = response.as_ref().ok().map(|response| response.status().as_u16());
+        if outcome == Outcome::Sure(Verdict::Done) {
+            (self.failures, self.rejected) = (0, 0);
+        } else {
+            self.failures = self.failures.saturating_add((outcome != Outcome::Limited).into());
+            job.error = Some(response.as_ref().map_or_else(ToString::to_string, quote));
+            self.error.clone_from(&job.error);
         }
-        self.is_unreachable = outcome == Outcome::Unreachable;
-        let status = response.as_ref().ok().map(|of| of.status().as_u16());
-        job.status = status;
-        if let (Outcome::Failed(Verdict::Rejected), Some(status), 3..) =
-            (outcome, status, self.overall.failures)
-            && !std::mem::replace(&mut self.has_advised, true)
-        {
-            crate::output::note(format_args!(
-                "messages that get {status} wait until another succeeds, because the API may be at fault; \
-                 --message-error {status} makes them dead at once"
-            ));
-        }
-        job.error = (!is_done).then(|| response.as_ref().map_or_else(ToString::to_string, quote));
-        let headers = response.map(|of| of.into_parts().0.headers).unwrap_or_default();
-        let is_guess = is_limited && !names_time(&headers);
-        let (id, overall, now) = (job.delivery.id, self.overall, Instant::now());
-        let lane = self.lane(self.values(&job.delivery), now);
-        let mut pacer = lane.pacer.clone();
-        let for_all = without_own_pause(&headers).filter(|_| !is_done && !is_guess);
-        let may_be_own = for_all.is_some();
-        if is_limited && lane.breaker.is_own(id, status) {
-            // This pause is not for the others.
-            pacer.observe(400, &HeaderMap::new());
-            pacer = Pacer::new(1, Duration::ZERO);
-        } else if is_guess || may_be_own {
-            // The breaker decides who waits.
-            pacer.observe(400, for_all.as_ref().unwrap_or(&headers));
-            pacer = Pacer::new(1, Duration::ZERO);
-        }
-        observe(&pacer, outcome, &headers);
-        let paced = (is_limited || may_be_own).then(|| pacer.try_ready().err()).flatten();
-        let pause = paced.map_or(MOMENT, |paced| paced.wait);
+        let headers = response.map(|response| response.into_parts().0.headers).unwrap_or_default();
+        let (key, timing, now) = (self.key_of(&job.delivery), self.timing, Instant::now());
+        job.took = now - begun;
+        let (pause, is_for_all) = pause_after(&self.lane(key, now).pacer, outcome, headers);
+        let call = Ended {
+            id: job.delivery.id,
+            begun,
+            outcome,
+            error: job.error.clone(),
+            pause,
+            is_for_all,
+            is_last_attempt: job.delivery.attempts == self.settings.max_attempts,
+            may_reject: self.rejected < ROW,
+        };
+        // A rate limit is about one key, and a refused connection about all.
+        let (for_key, for_queue) = match outcome {
+            Outcome::Limited => (outcome, Outcome::Sure(Verdict::Held)),
+            Outcome::Unreachable => (Outcome::Sure(Verdict::Held), outcome),
+            Outcome::Failed(Verdict::Rejected) => (outcome, Outcome::Failed(Verdict::Failed)),
+            _ => (outcome, outcome),
+        };
+        let (pause, is_last_attempt) = (Duration::ZERO, false);
+        let of_key = Ended { id: key, outcome: for_queue, pause, is_last_attempt, ..call.clone() };
+        let queue_step = self.breaker.finish(of_key, timing, now);
+        let lane = self.lane(key, now);
         lane.error = job.error.clone().or(lane.error.take());
-        let (is_retried, error) = (job.delivery.attempts > 1, job.error.clone());
-        let call =
-            Ended { id, is_retried, error, begun, status, outcome, pause, is_guess, may_be_own };
-        let step = lane.breaker.finish(call, overall, now);
+        let step = lane.breaker.finish(Ended { outcome: for_key, ..call }, timing, now);
+        if let Step::Wait(time) = queue_step {
+            return self.hold(job, time, Nack::hold_queue);
+        }
+        if let (Outcome::Failed(Verdict::Rejected), Some(status)) = (outcome, job.status) {
+            if step == Step::Settle(Verdict::Rejected) {
+                self.rejected += 1;
+            } else if !std::mem::replace(&mut self.has_advised, true) {
+                crate::output::note(format_args!(
+                    "{ROW} messages in a row were rejected, so the API may be at fault, and further ones wait; \
+                     --message-error {status} rejects them at once"
+                ));
+            }
+        }
         self.start(job, step);
-        None
     }
 
     /// Gives back these deliveries and those that are aside, without using their attempts.
@@ -207,36 +243,34 @@ impl<'a> Caller<'a> {
         self.lanes.values().filter_map(|lane| lane.pacer.remaining()).min()
     }
 
-    fn values(&self, message: &Stored) -> Values {
+    fn key_of(&self, message: &Stored) -> u64 {
         let value = |part: &Key| match part {
-            Key::Header(name) => message.header(name).map(str::to_owned),
-            Key::Attribute(name) => message.attributes.get(name).cloned(),
-            _ => message.fairness_key.clone(),
+            Key::Header(name) => message.header(name),
+            Key::Attribute(name) => message.attributes.get(name).map(String::as_str),
+            _ => message.fairness_key.as_deref(),
         };
-        self.key.iter().map(value).collect()
+        self.hasher.hash_one(self.key.iter().map(value).collect::<Vec<_>>())
     }
 
-    fn lane(&mut self, key: Values, now: Instant) -> &mut Lane {
+    fn lane(&mut self, key: u64, now: Instant) -> &mut Lane {
         self.lanes.entry(key).or_insert_with(|| Lane {
             pacer: Pacer::new(1, Duration::ZERO),
-            breaker: Breaker::new(self.timing, now),
+            breaker: Breaker::new(now),
             error: None,
         })
     }
 
-    fn for_keys(&self) -> Duration {
-        let keys = u32::try_from(self.lanes.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        PER_KEY * keys.min(self.overall.failures)
+    fn hold(&mut self, job: Job, time: Duration, hold: fn(Nack, Duration) -> Nack) {
+        self.tasks.spawn(async move { Event::Settled(job.wait(time, hold).await) });
     }
 
     fn postpone(&mut self, job: Job, time: Duration, was_called: bool) {
-        let now = Instant::now();
-        let time = time.max(self.for_keys()).max(self.next_return - now);
-        let lane = self.lane(self.values(&job.delivery), now);
-        let time = lane.breaker.expect_back(job.delivery.id, time, now);
         let aside = Arc::clone(&self.aside);
         self.tasks.spawn(async move {
-            let (report, took) = job.postpone(time, &aside).await;
+            let call = job.took;
+            let (report, nack) = job.postpone(time, &aside).await;
+            // The delivery has taken about as long as the nack. An outage of the broker says nothing about its pace.
+            let took = call + nack.min(Duration::from_secs(1)) * 2;
             // A line for each further wait would flood the output.
             Event::Postponed((was_called || !report.is_settled()).then_some(report), took)
         });
@@ -263,41 +297,36 @@ impl<'a> Caller<'a> {
                     .spawn(async move { Event::Settled(job.settle(verdict, back_off).await) });
             }
             Step::Postpone(time) => self.postpone(job, time, true),
-            Step::Wait(mut time) => {
-                let holds_queue =
-                    self.is_unreachable && job.status.is_none() && time <= self.timing.longest;
-                if !holds_queue && time > MOMENT {
-                    time = time.max(self.for_keys());
-                }
-                let hold = if holds_queue { Nack::hold_queue } else { Nack::hold };
-                self.tasks.spawn(async move { Event::Settled(job.wait(time, hold).await) });
-            }
+            Step::Wait(time) => self.hold(job, time, Nack::hold),
         }
     }
 }
 
-/// Whether a refusal says how long to wait. GitHub says it in its manual.
-fn names_time(headers: &HeaderMap) -> bool {
-    let pacer = Pacer::new(1, Duration::ZERO);
-    pacer.observe(400, headers);
-    pacer.try_ready().is_err() || vendors::is_github(headers)
-}
-
-/// The headers but for `Retry-After`, if that alone asks for a pause. An empty budget is for all messages, and GitHub bans those who go on.
-fn without_own_pause(headers: &HeaderMap) -> Option<HeaderMap> {
-    let mut others = headers.contains_key(RETRY_AFTER).then(|| headers.clone())?;
-    others.remove(RETRY_AFTER);
-    (!names_time(&others)).then_some(others)
-}
-
-fn observe(pacer: &Pacer, outcome: Outcome, headers: &HeaderMap) {
+/// Shows a response to the key's pacer. Returns the pause that the response asks for, and whether that is surely for all messages: an
+/// empty budget is, and GitHub bans those who go on. The breaker decides who waits for any other pause.
+fn pause_after(pacer: &Pacer, outcome: Outcome, headers: HeaderMap) -> (Duration, bool) {
     // The pacer goes by the status, which does not tell every limit.
     let status = match outcome {
-        Outcome::Sure(Verdict::Done) => 200,
-        Outcome::Limited(_) => 429,
+        Outcome::Sure(Verdict::Done) => {
+            pacer.observe(200, &headers);
+            return (Duration::ZERO, false);
+        }
+        Outcome::Limited => 429,
         _ => 400,
     };
-    pacer.observe(status, headers);
+    let asked_by = |status, headers: &HeaderMap| {
+        let fresh = Pacer::new(1, Duration::ZERO);
+        fresh.observe(status, headers);
+        fresh.try_ready().err().map(|paced| paced.wait)
+    };
+    let least = if outcome == Outcome::Limited { MOMENT } else { Duration::ZERO };
+    let pause = asked_by(status, &headers).unwrap_or(least);
+    let mut budgets = headers.clone();
+    budgets.remove(RETRY_AFTER);
+    let is_for_all = vendors::is_github(&headers) || asked_by(400, &budgets).is_some();
+    let (status, shown) = if is_for_all { (status, headers) } else { (400, budgets) };
+    pacer.observe(status, &shown);
+    (pause, is_for_all)
 }
 
 fn quote(response: &Response<Bytes>) -> String {

@@ -23,6 +23,8 @@ pub(super) struct Job {
     pub(super) delivery: Delivery,
     pub(super) status: Option<u16>,
     pub(super) error: Option<String>,
+    /// How long its call took.
+    pub(super) took: Duration,
 }
 
 /// What became of a delivery.
@@ -41,7 +43,7 @@ pub(super) struct Report {
 
 impl Job {
     pub(super) const fn new(delivery: Delivery) -> Self {
-        Self { delivery, status: None, error: None }
+        Self { delivery, status: None, error: None, took: Duration::ZERO }
     }
 
     /// `back_off` replaces the queue's delay after a failure.
@@ -83,7 +85,7 @@ impl Job {
     }
 
     fn end(self, result: Verdict, hold: Duration) -> (Report, Delivery) {
-        let Self { delivery, status, error } = self;
+        let Self { delivery, status, error, .. } = self;
         let hold_ms = u64::try_from(hold.as_nanos().div_ceil(1_000_000))
             .ok()
             .filter(|_| result == Verdict::Held);

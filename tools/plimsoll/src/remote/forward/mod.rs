@@ -1,5 +1,5 @@
-//! `plimsoll forward`. `request` makes a request of a message, `verdict` judges the response, `breaker` decides whose fault a
-//! failure is, and `call` joins them.
+//! `plimsoll forward`. `request` makes a request of a message, `verdict` judges the response, `breaker` pauses the calls to a
+//! failing API, and `call` joins them.
 
 mod breaker;
 mod call;
@@ -35,10 +35,11 @@ const ON_THE_WAY: Duration = Duration::from_millis(500);
 
 /// Post each message of a queue to a URL: a worker without code
 ///
-/// A response of 2xx acknowledges the message. While the API limits the rate or fails for all messages, they wait and use no
-/// attempts. A message that fails while others succeed is retried with back-off, or is dead at once if the API refuses its
-/// content. Calls go through the proxy of https_proxy or http_proxy, except as no_proxy says. Prints a line for each call,
-/// and runs until SIGINT or SIGTERM, also if the broker restarts.
+/// The status decides. 2xx acknowledges the message. After a rate limit, a refused connection, 401 to 405, 407, 410 or 503 the
+/// message waits, and uses no attempt. 400, 409, 413, 415 and 422 make it dead. Anything else uses an attempt. When five
+/// messages fail in a row, calls pause, and single ones probe the API. Calls go through the proxy of https_proxy or
+/// http_proxy, except as no_proxy says. Prints a line for each call, and runs until SIGINT or SIGTERM, also if the broker
+/// restarts.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -71,7 +72,7 @@ pub(crate) struct Forward {
     #[arg(long, value_name = "FILE")]
     target_ca_file: Option<PathBuf>,
     /// Statuses that are always the message's fault, even if all messages get them, such as 400,404 or 4xx. A 5xx or 408 then
-    /// uses an attempt, and any other makes the message dead. No response counts as 408
+    /// uses an attempt, and any other makes the message dead. They never pause the calls. No response counts as 408
     #[arg(long, value_name = "STATUS", value_delimiter = ',', value_parser = options::statuses)]
     message_error: Vec<RangeInclusive<u16>>,
     /// The longest wait between probes of a failing API, 100ms to 1h [default: 30s, or more under a slow throttle]
@@ -137,7 +138,7 @@ impl Forward {
                     None => break,
                 },
                 stream = metrics.accept() => {
-                    let text = metrics.text(&self.queue, caller.remaining(), caller.overall.failures);
+                    let text = metrics.text(&self.queue, caller.remaining(), caller.failures);
                     metrics.answer(stream, text);
                 }
                 _ = looks.tick() => {

@@ -23,12 +23,13 @@ pub(super) enum Verdict {
     Rejected,
 }
 
-/// What one call shows. A doubtful one has the verdict for the case that only its message gets it.
+/// What one call shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
+    /// A success, or a status of `--message-error`. It never counts as a failure of the API.
     Sure(Verdict),
     /// The API asks for a pause.
-    Limited(Verdict),
+    Limited,
     Failed(Verdict),
     /// Nothing was sent, so it cannot be the message.
     Unreachable,
@@ -46,22 +47,22 @@ pub(super) fn of(response: &Response<impl AsRef<[u8]>>, own: &[RangeInclusive<u1
     let link = vendors::links_to_limit(&body);
     let is_own = own.iter().any(|of| of.contains(&status));
     match status {
-        420 | 429 => Outcome::Limited(Verdict::Held),
+        420 | 429 => Outcome::Limited,
         403 if has_time || left.is_some_and(|left| left == "0") || link == Some(true) => {
-            Outcome::Limited(Verdict::Held)
+            Outcome::Limited
         }
-        _ if vendors::is_limit(&body) => Outcome::Limited(Verdict::Held),
-        400 if vendors::is_limit_in_xml(response.body().as_ref()) => {
-            Outcome::Limited(Verdict::Held)
-        }
-        200..300 if vendors::refuses_token(&body) => Outcome::Failed(Verdict::Failed),
+        _ if vendors::is_limit(&body) => Outcome::Limited,
+        400 if vendors::is_limit_in_xml(response.body().as_ref()) => Outcome::Limited,
+        200..300 if vendors::refuses_token(&body) => Outcome::Failed(Verdict::Held),
         200..300 => Outcome::Sure(Verdict::Done),
         408 | 500.. if is_own => Outcome::Sure(Verdict::Failed),
         _ if is_own => Outcome::Sure(Verdict::Rejected),
-        403 if vendors::is_github(headers) && link.is_none() => Outcome::Limited(Verdict::Failed),
-        400.. if has_time => Outcome::Limited(Verdict::Failed),
-        // These are about the content, but a bad key or a changed API gives them to all.
+        403 if vendors::is_github(headers) && link.is_none() => Outcome::Limited,
+        400..500 | 503 if has_time => Outcome::Limited,
+        // The API has done nothing, and blames the credentials, the URL or itself.
+        401..=405 | 407 | 410 | 503 => Outcome::Failed(Verdict::Held),
         400 | 409 | 413 | 415 | 422 => Outcome::Failed(Verdict::Rejected),
+        // The call may have had an effect.
         _ => Outcome::Failed(Verdict::Failed),
     }
 }
@@ -83,12 +84,13 @@ mod tests {
             (204, "0", Outcome::Sure(Verdict::Done)),
             (301, "9", Outcome::Failed(Verdict::Failed)),
             (400, "0", Outcome::Failed(Verdict::Rejected)),
-            (403, "9", Outcome::Failed(Verdict::Failed)),
-            (403, "0", Outcome::Limited(Verdict::Held)),
+            (403, "9", Outcome::Failed(Verdict::Held)),
+            (403, "0", Outcome::Limited),
             (408, "9", Outcome::Failed(Verdict::Failed)),
             (422, "9", Outcome::Failed(Verdict::Rejected)),
-            (429, "9", Outcome::Limited(Verdict::Held)),
-            (503, "9", Outcome::Failed(Verdict::Failed)),
+            (429, "9", Outcome::Limited),
+            (502, "9", Outcome::Failed(Verdict::Failed)),
+            (503, "9", Outcome::Failed(Verdict::Held)),
         ] {
             let response = Response::builder().status(status).header("X-RateLimit-Remaining", left);
             assert_eq!(of(&response.body("").unwrap(), &[]), outcome, "{status}, {left} left");

@@ -5,7 +5,7 @@ use crate::support::scripted::{answer, response, verbatim, verbatim_at};
 use crate::support::served::Running;
 use crate::support::{Dir, run, until};
 use serde_json::json;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use testkit::Network;
@@ -31,10 +31,11 @@ fn outlast(broker: &Running, dir: &Dir, status: u16, (attempts, count): (u32, us
     let served = (status > 0).then(serve);
     let options = format!("{queue} http://{address} --concurrency 2 --probe-interval 100ms");
     let (mut forward, mut probes) = (Forwarding::with(broker, &options, dir, &[]), 0);
-    while probes < PROBES {
+    while probes < PROBES + count {
         let told = forward.next();
         assert!(told["result"] == "held" && told["attempt"] == 1, "{queue}: {told}");
-        probes += usize::from(told["id"] == "1");
+        probes +=
+            usize::from(if status > 0 { told["status"] == status } else { told["id"] == "1" });
     }
     let cause = if status > 0 { format!("HTTP {status}") } else { "refused".to_owned() };
     until("explain names the cause", || explain().contains(&cause));
@@ -71,67 +72,103 @@ fn named_in(body: &[u8]) -> String {
 }
 
 #[test]
-fn messages_that_always_fail_hold_up_no_other() {
+fn the_status_alone_decides_what_becomes_of_a_message() {
     let dir = Dir::new();
     let broker = Running::over(&dir.data());
-    fill(&broker, "jobs", 1, &["429", "400", "401", "404", "500", "503", "200", "200", "200"]);
-    let options = format!("{} --concurrency 1 --probe-interval 100ms", echo());
-    let mut forward = Forwarding::start(&broker, &options, &dir);
-    let mut ends = BTreeMap::new();
-    // If the good ones come late, the failures look like an outage, and it takes further successes to judge them.
-    let have_ended = (0..1_000).any(|_| {
-        let told = forward.next();
-        if told["result"] == "done" {
-            fill(&broker, "jobs", 1, &["200"]);
+    for (result, statuses) in [
+        ("held", &["401", "403", "404", "410", "429", "503"][..]),
+        ("rejected", &["400", "409", "413", "415", "422"]),
+        ("failed", &["302", "408", "500", "502", "504"]),
+    ] {
+        let payloads = Vec::from_iter(statuses.iter().flat_map(|status| [*status, "200"]));
+        fill(&broker, result, 1, &payloads);
+        let options = format!("{result} {} --concurrency 1 --probe-interval 100ms", echo());
+        let (mut forward, mut seen) =
+            (Forwarding::with(&broker, &options, &dir, &[]), HashSet::new());
+        while seen.len() < payloads.len() {
+            let told = forward.next();
+            if !told["status"].is_null() {
+                assert_eq!(
+                    told["result"],
+                    if told["status"] == 200 { "done" } else { result },
+                    "{told}"
+                );
+                seen.insert(told["id"].to_string());
+            }
         }
-        if told["result"] != "held" {
-            let id: u64 = told["id"].as_str().unwrap().parse().unwrap();
-            ends.insert(id, told["result"].as_str().unwrap().to_owned());
-        }
-        ends.range(..=9).count() == 8
-    });
-    assert!(have_ended, "{ends:?}");
-    let results = Vec::from_iter(ends.into_values().take(8)).join(" ");
-    assert_eq!(results, "rejected failed failed failed failed done done done");
-    forward.interrupt();
-    forward.finish().exits(0);
-    assert_eq!(counts(&broker)[3], 5, "a rate limit uses no attempt");
+    }
 }
 
 #[test]
-fn a_row_of_bad_messages_is_passed_and_a_stop_uses_no_attempt() {
+fn a_bad_message_does_not_block_its_ordering_key() {
     let dir = Dir::new();
-    let broker = Running::over(&dir.data());
-    fill(&broker, "jobs", 1, &["400"; 12]);
-    let options = format!("{} --concurrency 2 --probe-interval 100ms", echo());
-    let mut forward = Forwarding::start(&broker, &options, &dir);
-    forward.next();
-    forward.interrupt();
-    forward.finish().exits(0);
-    assert_eq!(counts(&broker)[3], 0);
-    fill(&broker, "jobs", 1, &["200"]);
-    let mut forward = Forwarding::start(&broker, &options, &dir);
-    while forward.next()["result"] != "done" {}
+    let messages = ["200", "422", "200", "500", "200"]
+        .map(|status| json!({ "payload": status, "fairness_key": "acme" }));
+    let settings = r#"{"ordering_key":["fairness_key"],"max_attempts":2,"retry_delay_ms":1}"#;
+    let broker = broker(&dir, settings, &messages);
+    let mut forward = Forwarding::start(&broker, &echo(), &dir);
+    let results = [(); 6].map(|()| forward.next()["result"].take());
+    assert_eq!(results, ["done", "rejected", "done", "failed", "failed", "done"]);
 }
 
 #[test]
-fn a_long_row_of_bad_messages_is_passed_in_about_one_call_each() {
-    for (status, count) in [("422", 100), ("404", 20)] {
-        let (dir, mut messages) = (Dir::new(), vec![json!({ "payload": status }); count]);
+fn an_outage_that_looks_like_bad_messages_leaves_five_dead_whatever_the_keys() {
+    for throttle in ["", " --throttle crm=1000/1s,by=who"] {
+        let dir = Dir::new();
+        let messages =
+            (0..20).map(|who| json!({ "payload": "x", "headers": { "who": who.to_string() } }));
+        let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages.collect::<Vec<_>>());
+        let mut calls = 0;
+        // Too few for any message to fail ten times.
+        let api = verbatim(move |_, _| {
+            calls += 1;
+            response(if calls <= 9 { 400 } else { 200 }, "", "")
+        });
+        let options = format!("{api} --concurrency 1 --probe-interval 100ms{throttle}");
+        let mut forward = Forwarding::start(&broker, &options, &dir);
+        let ends = [(); 20].map(|()| forward.next_end());
+        assert_eq!(ends.iter().filter(|told| told["result"] == "done").count(), 15);
+        forward.interrupt();
+        forward.finish().exits(0).says(&["--message-error 400"]);
+        assert_eq!(counts(&broker), [0, 0, 0, 5]);
+    }
+}
+
+#[test]
+fn several_failing_keys_pause_the_whole_queue() {
+    let dir = Dir::new();
+    let messages =
+        (0..100).map(|who| json!({ "payload": "500", "headers": { "who": who.to_string() } }));
+    let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages.collect::<Vec<_>>());
+    let options = format!("{} --concurrency 1 --throttle crm=1000/1s,by=who", echo());
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    let first = [(); 5].map(|()| forward.next()["result"].take());
+    assert_eq!(first, ["failed"; 5]);
+    // A slow machine may sleep through the first pauses.
+    assert!((0..6).any(|_| forward.next()["result"] == "held"));
+}
+
+#[test]
+fn a_row_of_bad_messages_is_passed_and_a_named_status_pauses_nothing() {
+    for (status, options) in [("404", "--probe-interval 100ms"), ("422", "--message-error 422")] {
+        let (dir, mut messages) = (Dir::new(), vec![json!({ "payload": status }); 12]);
         messages.push(json!({ "payload": "200" }));
         let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages);
-        let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
-        let mut lines = std::iter::repeat_with(|| forward.next()).take(count * 3).inspect(|of| {
-            assert!(status == "404" || !of["status"].is_null(), "the queue is held: {of}");
-        });
-        assert!(lines.any(|of| of["result"] == "done"), "{status}");
+        let options = format!("{} --concurrency 1 {options}", echo());
+        let mut forward = Forwarding::start(&broker, &options, &dir);
+        let lines = std::iter::repeat_with(|| forward.next()["result"].take());
+        let before = Vec::from_iter(lines.take_while(|result| result != "done"));
+        assert!(status == "404" || before == ["rejected"; 12], "{before:?}");
+        forward.interrupt();
+        forward.finish().exits(0);
+        assert_eq!(counts(&broker)[3], if status == "404" { 0 } else { 12 });
     }
 }
 
 #[test]
 fn failures_that_take_longer_than_their_back_off_let_others_pass() {
     let dir = Dir::new();
-    let broker = broker(&dir, "", &["429", "400", "500", "200"].map(|of| json!({ "payload": of })));
+    let broker = broker(&dir, "", &["429", "404", "503", "200"].map(|of| json!({ "payload": of })));
     let api = verbatim(|_, body| {
         std::thread::sleep(std::time::Duration::from_millis(150));
         named_in(body)
@@ -214,7 +251,7 @@ fn each_vendors_way_to_limit_holds_the_message() {
 fn a_limit_on_messages_in_flight_lets_others_pass_a_failing_one() {
     for limit in ["max_in_flight", "max_in_flight_per_key"] {
         let dir = Dir::new();
-        let messages = ["429", "500", "400", "200", "200"]
+        let messages = ["429", "503", "404", "200", "200"]
             .map(|of| json!({ "payload": of, "fairness_key": "a" }));
         let broker = broker(&dir, &json!({ limit: 1, "max_attempts": 1 }).to_string(), &messages);
         let mut forward = Forwarding::start(&broker, &echo(), &dir);
@@ -280,27 +317,6 @@ fn an_outage_that_returns_after_one_success_kills_nothing() {
 }
 
 #[test]
-fn bad_messages_at_the_end_of_a_burst_hold_up_no_new_one_and_die_by_its_success() {
-    let dir = Dir::new();
-    let broker = Running::over(&dir.data());
-    fill(&broker, "jobs", 1, &["400"; 4]);
-    let mut forward = Forwarding::start(&broker, &echo(), &dir);
-    // Two rounds. After the second, a hold of the queue would last 2 s.
-    let calls = std::iter::repeat_with(|| forward.next()).filter(|of| of["status"] == 400);
-    assert!(calls.take(8).all(|of| of["result"] == "held"));
-    fill(&broker, "jobs", 1, &["200"]);
-    let shown = ask(broker.url(), "GET", "/api/v1/queue/jobs", "").json();
-    assert!(shown["messages"]["throttled"].as_u64() < Some(1), "{shown}");
-    until("a success shows whose fault it is", || {
-        fill(&broker, "jobs", 1, &["200"]);
-        while forward.next()["result"] != "done" {}
-        counts(&broker)[3] == 4
-    });
-    forward.interrupt();
-    forward.finish().exits(0).says(&["--message-error 400"]);
-}
-
-#[test]
 #[ignore = "second tier"]
 fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
     let Some(program) = crate::earlier::released("forward with an earlier node") else { return };
@@ -328,7 +344,7 @@ fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
     for node in [1, 2] {
         let queue = format!("through-{node}");
         nodes.ask(1, &format!("PUT /queue/{queue}"), r#"{"max_attempts":1}"#).has(201);
-        for payload in ["429", "500", "422", "200"] {
+        for payload in ["429", "503", "404", "200"] {
             nodes.ask(1, &format!("POST /queue/{queue}/messages"), payload).has(201);
         }
         let options = format!("{queue} {} --concurrency 1", echo());
@@ -360,15 +376,14 @@ fn an_ordinary_403_with_rate_headers_is_no_limit() {
 fn a_row_of_limited_messages_is_passed() {
     let dir = Dir::new();
     let broker = Running::over(&dir.data());
-    fill(&broker, "jobs", 1, &[&["429"; 20][..], &["200"]].concat());
-    let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
-    let statuses = std::iter::repeat_with(|| forward.next()["status"].as_u64()).flatten();
-    assert!(statuses.take(30).any(|of| of == 200));
+    fill(&broker, "jobs", 1, &[&["429"; 12][..], &["200"]].concat());
+    let options = format!("{} --concurrency 1 --probe-interval 100ms", echo());
+    assert_eq!(Forwarding::start(&broker, &options, &dir).next_end()["result"], "done");
 }
 
 #[test]
 fn a_lone_message_waits_without_a_lease_or_a_hold_of_the_queue() {
-    for status in [413, 422, 429, 503] {
+    for status in [401, 404, 429, 503] {
         let dir = Dir::new();
         let broker = broker(&dir, r#"{"max_attempts":1}"#, &[json!({ "payload": "x" })]);
         let api = verbatim(move |_, _| response(status, "", ""));
