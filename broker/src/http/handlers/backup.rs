@@ -11,7 +11,7 @@ use crate::http::wire::{AbortedResponse, CheckedResponse, FinishedRestoreRespons
 use crate::service::{Hold, Purpose, RestoreNeeds, RestorePart};
 use bytes::Bytes;
 use http_body::Body;
-use plimsoll_broker_core::backup::{MEDIA_TYPE, refusal_of_large};
+use plimsoll_broker_core::backup::MEDIA_TYPE;
 use serde_json::json;
 
 type Fields = [(&'static str, String)];
@@ -30,15 +30,10 @@ pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
     }
     let mut backup = call.caller.backup(prefix, skips).await?;
     let (answer, sequel) = answer.continued(call.peer);
-    let is_earlier = super::queue::is_earlier_client(call);
     tokio::spawn(async move {
         while sequel.taken().await
             && let Some(bytes) = backup.next().await
         {
-            if is_earlier && let Some(refusal) = refusal_of_large(&bytes) {
-                drop(backup);
-                return sequel.send(refusal).await;
-            }
             sequel.send(bytes.into()).await;
         }
     });

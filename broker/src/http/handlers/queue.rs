@@ -14,6 +14,7 @@ use crate::service::{Purge, QueueReport};
 use http::header::ETAG;
 use http::{HeaderName, Version};
 use serde_json::{Map, Value};
+use std::sync::atomic::Ordering;
 
 /// The shard of a queue that is shown.
 const SHARD: HeaderName = HeaderName::from_static("plimsoll-shard");
@@ -24,6 +25,9 @@ fn etag(revision: u64) -> String {
 
 pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let limit = limit(fields)?;
+    if is_earlier_definitions(call) {
+        call.peer.is_earlier_command.store(true, Ordering::Relaxed);
+    }
     let found = call.caller.queues(field(fields, "after"), limit + 1).await?;
     let next = (found.len() > limit).then(|| found[limit - 1].name.as_str().to_owned());
     let queues = found.iter().take(limit).map(Into::into).collect();
@@ -51,9 +55,15 @@ fn declared(name: &QueueName, (settings, declared): (QueueConfig, Declared)) -> 
     Answer::json(status, &give).with(ETAG, &etag(give.revision))
 }
 
-/// The command and the Rust client of 0.2.0 name no version, so only what they leave out tells them from others. Any further header
-/// counts against it: a proxy may turn another client's request into HTTP/2, and wrong settings are worse than a refused file.
-pub(super) fn is_earlier_client(call: &Call<'_>) -> bool {
+/// Whether this is the very request with which `plimsoll definitions` of 0.2.0 lists the queues, before it reads each on the same
+/// connection. That command names no version. Later ones pass on settings that they do not know, so add no other such guess.
+fn is_earlier_definitions(call: &Call<'_>) -> bool {
+    call.parts.uri.path_and_query().is_some_and(|asked| asked == "/api/v1/queue?limit=1000")
+        && is_bare(call)
+}
+
+/// A proxy may put the requests of several clients on one connection, so each request must look like that command's.
+fn is_bare(call: &Call<'_>) -> bool {
     let is_its_own = |name: &HeaderName| matches!(name.as_str(), "authorization" | "intended-path");
     call.parts.version == Version::HTTP_2 && call.parts.headers.keys().all(is_its_own)
 }
@@ -74,7 +84,7 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
     let QueueReport { view, totals, throttles, shard, extra, .. } =
         call.caller.report(call.queue()?).await?;
     let mut shown = QueueResponse::new(&view, extra, totals, throttles);
-    if is_earlier_client(call) {
+    if call.peer.is_earlier_command.load(Ordering::Relaxed) && is_bare(call) {
         to_earlier_settings(&mut shown.settings);
     }
     let mut answer = Answer::json(200, &shown);

@@ -1,5 +1,6 @@
 //! `plimsoll definitions`.
 
+use crate::support::scripted::scripted;
 use crate::support::served::Running;
 use crate::support::{Dir, Run, run};
 use serde_json::{Value, json};
@@ -83,6 +84,29 @@ fn what_is_applied_is_exported_and_a_second_run_changes_nothing() {
         json!({ "dead_letter_queue": { "from": null, "to": "dead" } })
     );
     assert_eq!(broker.export(), file);
+}
+
+#[test]
+fn a_setting_that_only_a_newer_broker_knows_is_passed_on() {
+    let (dir, (declared, bodies)) = (Dir::new(), std::sync::mpsc::channel());
+    let known = json!({ "QueueSettings": { "properties": { "max_attempts": {}, "newer": {} } } });
+    let url = scripted(move |line, body| match line {
+        "GET /openapi.json" => (200, json!({ "components": { "schemas": known } }).to_string()),
+        "PUT /api/v1/queue/jobs" => {
+            declared.send(serde_json::from_slice::<Value>(body).unwrap()).unwrap();
+            (403, String::new())
+        }
+        _ => (200, r#"{"queues":[],"next":null}"#.to_owned()),
+    });
+    let apply = |settings: Value| {
+        dir.file("d.json", json!({ "queues": { "jobs": settings } }).to_string().as_bytes());
+        run(&format!("definitions apply {{}}/d.json --http1 --url {url}"), &dir.path(""))
+    };
+    apply(json!({ "newer": 7, "newest": 7 })).exits(2).says(&["unknown field `newest`"]);
+    apply(json!({ "newer": 7, "max_attempts": 1001 })).exits(2).says(&["0 to 1000"]);
+    let said = apply(json!({ "newer": 7, "max_attempts": 3 })).stderr;
+    let sent = bodies.try_recv().unwrap_or_else(|_| panic!("{said}"));
+    assert_eq!([&sent["newer"], &sent["max_attempts"]], [7, 3]);
 }
 
 #[test]

@@ -162,8 +162,8 @@ fn the_released_command_applies_its_export_of_a_queue_with_a_length() {
 }
 
 #[test]
-fn the_released_command_is_told_why_it_cannot_save_a_large_message() {
-    let Some(program) = released("the_released_command_is_told_why") else { return };
+fn the_released_command_leaves_no_backup_that_lacks_a_large_message() {
+    let Some(program) = released("the_released_command_leaves_no_backup") else { return };
     let dir = Dir::new();
     let broker = Running::over(&dir.data());
     ask(broker.url(), "PUT /queue/q", r#"{"max_payload_bytes":2000000}"#).has(201);
@@ -172,6 +172,6 @@ fn the_released_command_is_told_why_it_cannot_save_a_large_message() {
     command.args(["backup", "save", "--url", broker.url()]).arg(dir.path("file"));
     let done = command.output().unwrap();
     let said = String::from_utf8_lossy(&done.stderr);
-    assert!(!done.status.success() && said.contains("more than 1000 KiB"), "{said}");
+    assert!(!done.status.success() && said.contains("impossible length"), "{said}");
     assert!(std::fs::metadata(dir.path("file")).is_err());
 }

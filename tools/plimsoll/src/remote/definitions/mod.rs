@@ -180,7 +180,14 @@ impl Apply {
 
     async fn plan(&self, client: &Client, text: &str) -> Result<Vec<Step>, Failure> {
         let wrong = |why: String| self.wrong(&why);
-        let file = File::parse(text).map_err(wrong)?;
+        let mut file = File::parse(text, &Value::Null);
+        // The broker may be newer than this command.
+        if file.as_ref().is_err_and(|why| why.contains("unknown field"))
+            && let Some(known) = client.queue("").known_fields("QueueSettings").await
+        {
+            file = File::parse(text, &known);
+        }
+        let file = file.map_err(wrong)?;
         if self.vhost.is_some() {
             return Err(self.wrong("--vhost is only for RabbitMQ's export"));
         }

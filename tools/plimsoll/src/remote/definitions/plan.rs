@@ -156,7 +156,8 @@ pub(super) fn written(grant: &Grant) -> Value {
 }
 
 impl File {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    /// `known` has the broker's queue settings as its keys. Those that only the broker knows pass unchecked.
+    pub(super) fn parse(text: &str, known: &Value) -> Result<Self, String> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Written<Q> {
@@ -191,16 +192,25 @@ impl File {
         )?;
         let Written { queues: pairs, schedules, amqp, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
-        let mut queues = BTreeMap::new();
+        let (mut queues, own) = (BTreeMap::new(), all_of(&QueueConfig::default()));
+        let is_newer = |name: &str| {
+            known.get(name).is_some() && own.get(name).is_none() && name != "restoring"
+        };
         for (name, settings) in pairs.map(|of| of.0).unwrap_or_default() {
             QueueName::new(&name).map_err(|error| error.to_string())?;
             let wrong = |why: String| format!("queue {name:?}: {why}");
-            let settings: QueueConfig = object(settings.get()).map_err(wrong)?;
+            let (newer, rest): (Map<_, _>, Map<_, _>) = fields(&whole["queues"][&*name])
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .partition(|(name, _)| is_newer(name));
+            let rest = (!newer.is_empty()).then(|| Value::from(rest).to_string());
+            let settings: QueueConfig =
+                object(rest.as_deref().unwrap_or(settings.get())).map_err(wrong)?;
             settings.check().map_err(|error| wrong(error.to_string()))?;
             if settings.restoring.is_some() {
                 return Err(wrong("only the broker sets restoring".to_owned()));
             }
-            queues.insert(name.to_string(), all_of(&settings));
+            queues
+                .insert(name.to_string(), settings.all_fields().into_iter().chain(newer).collect());
         }
         for (queue, all) in schedules.iter().flatten() {
             for (name, definition) in all {

@@ -9,7 +9,7 @@ use crate::remote::queue::printable;
 use plimsoll_amqp::import::{Import, Report, Severity, Token};
 use plimsoll_broker::catalogue::{CLUSTER_QUEUES_MAX, QUEUES_MAX};
 use plimsoll_broker::routing::{CLUSTER_BYTES_MAX, ENTRIES_MAX, Routing};
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 /// A dry run must not promise a move that would stop half way.
@@ -45,8 +45,8 @@ pub(super) fn plan(import: &Import, now: &BTreeMap<String, Existing>) -> Result<
         let old = now.get(name.as_str()).and_then(|of| of.settings.as_object());
         queues.insert(name.to_string(), decided.applied_to(old).into());
     }
-    let mut steps =
-        File::parse(&json!({ "queues": queues }).to_string())?.plan_queues(now, false)?;
+    let mut steps = File::parse(&json!({ "queues": queues }).to_string(), &Value::Null)?
+        .plan_queues(now, false)?;
     let mut changes = Vec::from_iter(import.routing.clone().additions());
     // A queue's `x-expires` runs from its flags on, so its bindings follow them at once.
     changes.sort_by(|one, other| one.queue().cmp(&other.queue()));
