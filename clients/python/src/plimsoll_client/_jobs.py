@@ -52,6 +52,7 @@ class Registry:
         self._throttles = throttles
         self._routes: dict[str, Route] = {}
         self._fields: dict[str, Fields] = {}
+        self._is_typed = client._has_typed_arguments
         self._unique: set[str] = set()
 
     def add(
@@ -60,7 +61,7 @@ class Registry:
         if name in self._routes:
             raise ValueError(f"queue {self.queue.name!r} already has a job {name!r}")
         is_async = check_handler(function, may_be_async)
-        self._fields[name] = Fields(function)
+        self._fields[name] = Fields(function, self._is_typed)
         call = functools.partial(_call_async if is_async else _call, function, self._fields[name])
         if unique:
             self._ask_for_unique_key()

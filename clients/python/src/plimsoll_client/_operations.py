@@ -106,6 +106,7 @@ class BaseClient:
         timeout_ms: Duration = TIMEOUT_MS,
         around_enqueue: Iterable[EnqueueHook] = (),
         around_job: Iterable[JobHook] = (),
+        typed_arguments: bool = True,
     ) -> None:
         """`url`, `token` and `ca_file` default to PLIMSOLL_URL, PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. A CA file replaces the
         system's roots. Files are read again when they change. A failed request is repeated for `timeout_ms`; 0 means a single try.
@@ -114,7 +115,10 @@ class BaseClient:
         For a cluster, `url` holds up to 64 URLs with commas between them. The client uses one until it fails.
 
         A hook takes a message and `next`, and returns `next()`. The first of a list is the outermost.
+
+        With `typed_arguments=False` annotations convert nothing, as in 0.2.0: a job gets a date as text, and a tuple as a list.
         """
+        self._has_typed_arguments = typed_arguments
         self.around_enqueue, self.around_job = list(around_enqueue), list(around_job)
         check_hooks([*self.around_enqueue, *self.around_job], self._is_async)
         self._timeout_ms, self._has_deadline = time_limit(timeout_ms, "the timeout"), timeout_ms is not TIMEOUT_MS
