@@ -6,8 +6,6 @@ mod record;
 mod tests;
 mod verify;
 
-#[doc(hidden)]
-pub use newer::refusal_of_large;
 pub use record::{
     Admin, Count, Dead, Deleted, End, Failed, Head, Message, Origin, Outcome, Progress, Queue,
     Record, Scheduled,

@@ -1,7 +1,7 @@
 //! Fields that version 0.2.0 does not know. Its command reads every record that it saves or restores, but skips fields named `x_…`.
 
-use super::{Count, End, Failed, Message, Record};
-use crate::api::{Band, PAYLOAD_CEILING, WhenDuplicate};
+use super::{Count, End, Message, Record};
+use crate::api::{Band, WhenDuplicate};
 use serde_json::{Map, Value, json};
 
 /// Has values by their JSON pointers within the record.
@@ -86,22 +86,4 @@ pub(super) fn put_back(fields: &mut Value) -> Option<()> {
         fields.pointer_mut(parent)?.as_object_mut()?.insert(name.to_owned(), value.clone());
     }
     Some(())
-}
-
-/// The record that ends a backup in place of these, if the earlier command would take one of them for damaged.
-#[doc(hidden)]
-#[must_use]
-pub fn refusal_of_large(mut records: &[u8]) -> Option<Vec<u8>> {
-    while records.len() > PAYLOAD_CEILING {
-        let frame = super::split(records).ok()??;
-        if frame.payload.len() > PAYLOAD_CEILING {
-            let message = "a message has more than 1000 KiB, which this command cannot save: use the command of the broker's version";
-            let (failed, mut out) =
-                (Failed { reason: "storage".into(), message: message.into() }, Vec::new());
-            super::put(&mut out, &Record::Failed(failed), &[]);
-            return Some(out);
-        }
-        records = &records[frame.bytes.len()..];
-    }
-    None
 }
