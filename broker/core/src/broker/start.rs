@@ -479,6 +479,7 @@ pub(super) async fn start(
             keeper.account = Some(Arc::clone(&account));
         }
         let shared = Arc::new(Shared {
+            has_system_clock: options.clock.is_none(),
             node: node.clone(),
             account,
             receipts: Receipts::new(format.receipt_key),

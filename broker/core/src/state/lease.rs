@@ -35,18 +35,19 @@ impl Queue {
     }
 
     /// Looks at the first `max` leases that have run out by `now_ms`, and moves those for which `later` gives a new end. Says how many it
-    /// has not moved. `later` also learns whether it is a last attempt. In memory only.
+    /// has not moved. `later` also learns the lease's end and length, and whether it is a last attempt. In memory only.
     pub(crate) fn prolong(
         &mut self,
         now_ms: u64,
         max: usize,
-        later: impl Fn(Option<&ConsumerName>, u64, bool) -> Option<u64>,
+        later: impl Fn(Option<&ConsumerName>, u64, u64, bool) -> Option<u64>,
     ) -> usize {
         let mut left = 0;
         for place in Vec::from_iter(self.overdue(now_ms).take(max)) {
             let id = self.last_delivery(place);
-            let until = self.tracked.get(&place).and_then(|of| {
-                later(of.consumer.as_ref(), of.until_ms, self.settings.is_exhausted(of.counted()))
+            let until = self.tracked.get(&place).and_then(|leased| {
+                let is_last = self.settings.is_exhausted(leased.counted());
+                later(leased.consumer.as_ref(), leased.until_ms, leased.lease_ms.into(), is_last)
             });
             match id.zip(until) {
                 Some((id, until)) => self.begin_lease(&id, until),

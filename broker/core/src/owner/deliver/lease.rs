@@ -22,11 +22,14 @@ const PROLONG_MS: u64 = 10_000;
 const REPRIEVE_MS: u64 = 1_000;
 /// No working owner leaves so long between two ticks.
 const STALL_MS: u64 = 4_000;
+/// After a start or a stall, a worker gets the length of its lease to reach the broker again, but no more than this.
+const RECONNECT_MS: u64 = 30_000;
 
 impl Deliveries {
+    /// Notices a start or a stall, during which nobody could extend a lease.
     pub(crate) fn note_tick(&mut self, now_ms: u64) {
         if self.ticked_ms.replace(now_ms).is_none_or(|last| now_ms >= last + STALL_MS) {
-            self.grace_ms = now_ms + PROLONG_MS;
+            self.resumed_ms = now_ms;
         }
     }
 
@@ -147,15 +150,18 @@ impl Deliveries {
         {
             return FollowUp::Nothing;
         }
-        let grace = Some(self.grace_ms).filter(|end| *end > now && shard.store.lead().is_some());
-        let registry = &shard.shared.registry;
+        let grace = |ms: u64| Some(self.resumed_ms + ms).filter(|end| *end > now);
+        let (registry, has_system_clock) = (&shard.shared.registry, shard.shared.has_system_clock);
+        let is_in_cluster = shard.store.lead().is_some();
         // A node that is away may know that a last attempt has reached nobody.
         let reprieve = registry.awaits_node.load(Relaxed).then_some(now + REPRIEVE_MS);
-        let later = |name: Option<&ConsumerName>, until, is_last: bool| {
-            let of_channel = name.filter(|name| name.is_amqp()).and_then(|name| {
-                if registry.holders.holds(name, until) { Some(now + PROLONG_MS) } else { grace }
-            });
-            of_channel.or(reprieve.filter(|_| is_last))
+        let later = |name: Option<&ConsumerName>, until, lease_ms: u64, is_last: bool| {
+            let end = match name.filter(|name| name.is_amqp()) {
+                Some(channel) if registry.holders.holds(channel, until) => Some(now + PROLONG_MS),
+                Some(_) => grace(PROLONG_MS).filter(|_| is_in_cluster),
+                None => grace(lease_ms.min(RECONNECT_MS)).filter(|_| has_system_clock),
+            };
+            end.or(reprieve.filter(|_| is_last))
         };
         let max = shard.state.queue_mut(queue).map_or(0, |mut of| of.prolong(now, max, later));
         let Some(state) = shard.state.queue(queue) else { return FollowUp::Nothing };

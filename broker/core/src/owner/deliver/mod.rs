@@ -78,8 +78,8 @@ pub(super) struct Deliveries {
     hand: mpsc::UnboundedSender<HandoffOutcome>,
     /// The boot time of the last tick.
     ticked_ms: Option<u64>,
-    /// Until this boot time, no lease of an AMQP channel ends in a cluster.
-    grace_ms: u64,
+    /// The boot time at which the owner started, or went on after a stall.
+    resumed_ms: u64,
 }
 
 /// What is kept for one queue.
@@ -130,13 +130,13 @@ impl Deliveries {
             clock: SteadyClock::default(),
             hand,
             ticked_ms: None,
-            grace_ms: 0,
+            resumed_ms: 0,
         }
     }
 
     /// After the shard was loaded again: whoever waited still does. All that was read or scheduled is forgotten.
     pub(super) fn reset(&mut self) {
-        let Self { queues, paced, round, clock: _, hand: _, ticked_ms: _, grace_ms: _ } = self;
+        let Self { queues, paced, round, clock: _, hand: _, ticked_ms: _, resumed_ms: _ } = self;
         for own in queues.values_mut() {
             let receivers = std::mem::take(own).receivers;
             own.receivers.go_on_from(receivers);

@@ -50,7 +50,7 @@ impl Deliveries {
         (is_held || probes).then(|| Waits {
             reason: "target",
             detail: format!(
-                "a consumer waits for its target, and uses no attempts: {:?}",
+                "a consumer cannot handle messages yet, so they wait and use no attempts: {:?}",
                 cause.error
             ),
             ends_in: is_held.then(|| cause.until.saturating_sub(now)),

@@ -26,6 +26,8 @@ pub(crate) struct Shared {
     pub(crate) account: Arc<Account>,
     pub(crate) receipts: Receipts,
     pub(crate) time: Time,
+    /// A test's clock jumps in order to end leases. Only a jump of the system's clock means that the broker was away.
+    pub(crate) has_system_clock: bool,
     /// Blocking work on this device: a device that hangs must not take the threads of the others.
     pub(crate) blocking: Arc<Semaphore>,
     /// Messages in flight in all shards of all nodes, and the most that are allowed.
