@@ -180,8 +180,11 @@ async function main(job) {
       await released()
       return worker.run()
     }
-    case 'jobs':
-      return client.worker(defineJobs(client, job.queue)[0], options).run()
+    case 'jobs': {
+      const [queues] = defineJobs(client, job.queue)
+      for (const name of job.payloads) queues[0].job(name, () => {}, { unique: true })
+      return client.worker(queues, options).run()
+    }
     case 'test jobs': {
       const broker = new (await import('plimsoll-client/testing')).FakeBroker().install()
       const [queues, add] = defineJobs(client, job.queue)

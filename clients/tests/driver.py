@@ -249,6 +249,8 @@ async def main(job):
             await done(worker.run())
         case "jobs":
             *queues, _ = define_jobs(client, job["queue"])
+            for name in payloads:
+                queues[0].job(name=name, unique=True)(lambda: None)
             await done(client.worker(*queues, **options).run())
         case "test jobs":
             with import_module("plimsoll_client.testing").FakeBroker() as broker:

@@ -126,6 +126,37 @@ class InChildren(Anywhere, Application):
     def worker(self):
         return self.command(f"--queue={self.queue} 2")
 
+    def add_to_second_queue(self, worker):
+        """Returns that queue's path, when the busy worker has given the job back."""
+        path = f"queue/{quote(self.queue + ' 2', safe='')}"
+        until(lambda: self.broker.send(f"GET /api/v1/{path}").status == 200)
+        self.broker.send(f"POST /api/v1/{path}/messages", {"payload": '{"text":"other"}', "headers": {"job": "step"}}, NDJSON)
+        until(lambda: self.broker.ask("GET", path)["totals"]["nacked"] or "gives way" in worker.log())
+        return path
+
+    def test_a_busy_worker_leaves_the_jobs_of_its_other_queues_to_others(self):
+        self.add_job("parent", steps=["hang"])
+        self.texts(worker := self.worker(), 1)
+        path = self.add_to_second_queue(worker)
+        self.assertHas(self.broker.ask("POST", f"{path}/receive", wait_ms=20_000)["messages"][0], attempts=1)
+        self.assertHas(self.broker.ask("GET", path)["totals"], delivered=2)
+
+    def test_a_queue_whose_job_was_given_back_gets_the_next_free_place(self):
+        make_room, _ = self.fill(), [self.add_job("transaction") for _ in range(2)]
+        self.texts(worker := self.worker(), 1)
+        self.add_to_second_queue(worker)
+        tries = worker.log().count("next try")
+        until(lambda: worker.log().count("next try") > tries + 1)
+        make_room()
+        self.assertEqual(self.texts(worker, 4), ["commit", "other", "begin", "commit"])
+
+    def test_a_job_that_waits_gives_way_to_one_that_was_given_back(self):
+        self.environment["TURN_MS"] = "3000"
+        self.fill(), self.add_job("transaction")
+        self.texts(worker := self.worker(), 1)
+        self.add_to_second_queue(worker)
+        self.assertEqual(self.texts(worker, 2), ["roll back", "other"])
+
     def test_a_queue_with_one_name_does_not_take_back_the_place_that_it_gave_to_another(self):
         self.environment.update(TURN_MS="600000", OFFER_AT_ONCE="1")
         path = f"queue/{quote(self.queue + ' 3', safe='')}"

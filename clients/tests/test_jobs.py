@@ -3,6 +3,7 @@
 import hashlib
 import http.server
 import json
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
@@ -42,13 +43,39 @@ class Jobs(Case):
         self.assertEqual(self.ask("POST", "/receive")["messages"][0]["headers"]["plimsoll-unique"], digest)
 
     @also_on_fake
-    def test_a_unique_key_that_the_queue_lacks_is_an_error_or_a_warning(self):
+    def test_a_queue_without_a_unique_key_gets_only_the_one_for_unique_jobs(self):
         publisher = self.start("call", ["enqueue", "a", None, {}], settings={"when_duplicate": "keep", "unique_key": [{"header": "order"}]})
         until(lambda: "has unique_key" in publisher.log())
         self.assertNotIn("when_duplicate", publisher.log())
-        job, update = ["enqueue", "a", None, {"unique": True}], ["update", {"unique_key": [{"header": "plimsoll-unique"}]}]
-        refused, _, first, again = self.calls(job, update, job, job, settings={})
-        self.assertEqual([refused["code"], first["value"]["id"], again["value"]["id"]], ["QUEUE_EXISTS", "2", "2"])
+        job = ["enqueue", "a", None, {"unique": True}]
+        self.assertEqual([one["value"]["id"] for one in self.calls(job, job, settings={})], ["2", "2"])
+
+    def test_a_worker_with_a_unique_job_adds_the_key_or_fails_at_its_start(self):
+        self.start("jobs", "unique")
+        self.until_queue("settings.unique_key", [{"header": "plimsoll-unique"}])
+        self.queue += " keyed"
+        self.ask("PUT", unique_key=[{"header": "order"}])
+        for refused in (self.start("jobs", "unique").event(), *self.calls(["enqueue", "a", None, {"unique": True}], settings={})):
+            self.assertHas(refused, code="QUEUE_EXISTS")
+            self.assertIn("cannot keep a job unique", refused["message"])
+
+    def test_a_job_with_an_unknown_name_waits_without_an_attempt_and_lets_others_pass(self):
+        self.ask("PATCH", max_attempts=1)
+        unknown, known = self.add(job="new"), self.add(payload='{"x":1}', job="add")
+        worker = self.start("jobs")
+        until(lambda: self.ask("GET")["totals"]["nacked"] >= 2)
+        self.assertHas(self.ask("GET", f"/messages/{known}/result?wait_ms=25000"), how="acked")
+        until(lambda: any(re.search("no attempts: .*no job.*new", wait["detail"]) for wait in self.ask("GET", "/explain")["receive"]))
+        worker.process.terminate()
+        self.assertEqual((worker.exit_code(), worker.log().count("has no job")), (0, 1))
+        self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], id=unknown, attempts=1)
+
+    def test_a_job_with_an_unknown_name_fails_where_it_would_block_its_queue(self):
+        self.ask("PATCH", max_attempts=1)
+        self.proxy(nack=[(400, {}, b'{"code":"INVALID_REQUEST","message":"there is no field alone"}')])
+        self.add(job="new")
+        self.start("jobs")
+        self.until_queue("messages.dead", 1)
 
     @also_on_fake
     def test_a_debounced_job_runs_after_the_one_in_flight_and_replaces_its_retry(self):
@@ -77,7 +104,7 @@ class Jobs(Case):
     @also_on_fake
     def test_one_worker_runs_the_named_jobs_of_several_queues(self):
         self.queue += " new"
-        worker = self.start("jobs", concurrency=2)
+        worker = self.start("jobs", concurrency=2, unknown_job_wait_ms=1)
         _, added = self.calls(["enqueue", "add", {"x": 2, "y": 3}, {}], ["result", "1", {}], settings={})
         self.assertEqual(added, {"value": 5})
         self.assertHas(self.ask("GET")["settings"], retry_delay_ms=10_000, result_retention_ms=3_600_000)

@@ -1,6 +1,6 @@
 """Schedules."""
 
-from case import Case, also_on_fake
+from case import LANGUAGE, Case, also_on_fake
 from testkit import until
 
 
@@ -30,6 +30,25 @@ class Schedules(Case):
         self.assertEqual([missing["code"], wrong["code"], "mistake" in unknown], ["SCHEDULE_NOT_FOUND", "INVALID_REQUEST", True])
         [message] = self.ask("GET", "/messages")["messages"]
         self.assertHas(message, payload="one\ntwo", priority=7, headers={"a_b": "c", "plimsoll-schedule": name})
+
+    @also_on_fake
+    def test_one_call_makes_the_schedules_those_of_the_program(self):
+        self.queue += " new"
+        job = {"job": "add", "cron": "0 3 29 2 *"}
+        changed = {**job, "data" if LANGUAGE == "node" else "arguments": {"x": 2}}
+        empty, first, _, wrong, second, listed, ran = self.calls(
+            ["sync_schedules", {}, {}],
+            ["sync_schedules", {"kept": job, "changed": job, "old": job}, {}],
+            ["pause_schedule", "kept", {}],
+            ["sync_schedules", {"early": job, "nameless": {"cron": "@daily"}}, {}],
+            ["sync_schedules", {"kept": job, "changed": changed, "new": job}, {}],
+            ["schedules", {}],
+            ["run_schedule", "changed", {}],
+            settings={},
+        )
+        self.assertEqual([empty["value"], first["value"], "mistake" in wrong, second["value"]], [[], [], True, ["old"]])
+        self.assertEqual({one["name"]: one["paused"] for one in listed["value"]}, {"changed": False, "kept": True, "new": False})
+        self.assertHas(self.ask("GET", "/messages")["messages"][0], id=ran["value"], payload='{"x":2}')
 
     def test_a_scheduled_job_creates_its_queue_and_runs(self):
         self.ask("DELETE")

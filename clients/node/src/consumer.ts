@@ -10,8 +10,9 @@ import { Lease, Leases } from './leases.js'
 import { Linger } from './linger.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { type Operations, RESULT_ERROR } from './operations.js'
+import { hasHeader, UNIQUE_HEADER } from './options.js'
 import { Places } from './places.js'
-import { isTemporary, Retry } from './retry.js'
+import { isOutage, isTemporary, Retry } from './retry.js'
 import { markProcess } from './running.js'
 import { type Arrivals, nextTurn, now, pause } from './time.js'
 import type { Fields } from './values.js'
@@ -24,6 +25,9 @@ const RENEWALS_MAX = 3
 const BLOCKING_MAX_MS = 10
 // A handler that heeds its timeout ends within this time.
 const HEEDING_MS = 100
+// Jobs with unknown names come back so far apart, and within that time. Otherwise many of them would keep the worker from all others.
+const UNKNOWN_SPACING_MS = 100
+const UNKNOWN_HOLD_MAX_MS = 60_000
 
 /** What a worker does with one queue. */
 export interface Plan {
@@ -31,6 +35,8 @@ export interface Plan {
   route(message: Message): Route
   concurrency: number
   extendForMs: number
+  strictLeases: boolean
+  unknownJobWaitMs: number
   receiveFields: Fields
   throttles: object[]
   /** Only for named jobs: the first retry delay, if the queue has none. */
@@ -61,18 +67,20 @@ export class Consumer {
   readonly #overdue = new Set<Promise<void>>()
   #isGraceOver = false
   #backoffMs = 0
+  #unknownMs = -Infinity
   #hasWarnedOfResult = false
 
   constructor(plan: Plan, arrivals: Arrivals, served: string[]) {
     this.#plan = plan
-    this.#leases = new Leases(plan.queue)
+    this.#leases = new Leases(plan.queue, plan.strictLeases)
     this.#linger = new Linger(plan.concurrency)
     this.#served = served
     this.#places = plan.places ?? new Places(plan.concurrency)
     this.#places.onChange.push(() => this.#widenFeed())
     if (plan.throttles.length > 0) this.#session = { session: randomUUID(), throttles: plan.throttles }
     const fields = { ...plan.receiveFields, ...this.#session }
-    this.feed = new Feed(plan.queue, plan.concurrency, fields, (delivery) => void this.#handle(delivery, arrivals.sinceMs))
+    const deliver = (delivery: Delivery, isReserved: boolean) => void this.#handle(delivery, arrivals.sinceMs, isReserved)
+    this.feed = new Feed(plan.queue, plan.concurrency, this.#places, fields, deliver)
   }
 
   /** Resolves after a stop or a failure, when the messages in progress are settled. */
@@ -115,7 +123,9 @@ export class Consumer {
     const { queue } = this.#plan
     while (!this.feed.poll.stopped.aborted) {
       try {
-        if (!(await queue.createIfMissing(this.feed.poll)).retry_delay_ms) this.#backoffMs = backoffMs
+        const current = await queue.createIfMissing(this.feed.poll)
+        if (hasHeader(queue.settings.unique_key, UNIQUE_HEADER)) await queue.addUniqueKey(current, this.feed.poll)
+        if (!current.retry_delay_ms) this.#backoffMs = backoffMs
         return
       } catch (error) {
         if (!(error instanceof PlimsollError && isTemporary(error))) throw error
@@ -143,7 +153,7 @@ export class Consumer {
     this.feed.widen(Number(isFull))
   }
 
-  async #handle(delivery: Delivery, sinceMs: number): Promise<void> {
+  async #handle(delivery: Delivery, sinceMs: number, isReserved: boolean): Promise<void> {
     const lease = new Lease(delivery, sinceMs, this.#plan.queue.transport.log, this.#served)
     this.#leases.add(lease)
     this.#unsettled.add(lease)
@@ -154,13 +164,15 @@ export class Consumer {
       const hasNames = names && names.size > 1
       const key = `${queue.path} ${hasNames ? delivery.headers.job : delivery.id}`
       const kind = { name: hasNames ? key : queue.path, key }
-      const turn = places.take(kind)
-      if (turn !== true && !(await turn)) return await this.#finish(lease, putBack())
+      const turn = places.take(kind, isReserved)
+      const mayBegin = turn === true || (await turn)
+      if (mayBegin === undefined) await this.feed.holdBack()
+      if (!mayBegin) return await this.#finish(lease, putBack(mayBegin === undefined ? 1 : Places.turnMs))
       lease.onWait = (isWaiting) => places.noteWait(lease, kind, isWaiting)
       lease.onOffer = () => places.offer(lease) && lease.giveWay()
-      const ended = await new Promise<Settlement | undefined>((resolve) => this.#begin(() => resolve(this.#call(lease))))
-      const settlement = places.release(lease, kind) && ended && isFailure(ended) ? { ...ended, ...putBack() } : ended
-      if (!settlement?.running) return await this.#finish(lease, settlement)
+      const ended = await new Promise<Settlement>((resolve) => this.#begin(() => resolve(this.#call(lease))))
+      const settlement = places.release(lease, kind) && isFailure(ended) ? { ...ended, ...putBack(Places.turnMs) } : ended
+      if (!settlement.running) return await this.#finish(lease, settlement)
       const overdue = this.#outlast(lease, settlement.running).then(() => this.#finish(lease, settlement))
       this.#overdue.add(overdue)
       const settled = overdue.then(() => void this.#overdue.delete(overdue))
@@ -182,17 +194,34 @@ export class Consumer {
     }).finally(() => over.abort())
   }
 
-  async #finish(lease: Lease, settlement?: Settlement): Promise<void> {
+  async #finish(lease: Lease, settlement: Settlement): Promise<void> {
     lease.isHandled = true
     try {
-      if (settlement) await this.#settle(lease.delivery, settlement)
+      const hasFailed = isFailure(settlement) && !lease.isCancelled
+      await this.#settle(lease.delivery, hasFailed ? this.#spareUnknown(lease.delivery, settlement) : settlement)
     } finally {
       this.#leases.remove(lease)
       this.#unsettled.delete(lease)
       // A job that is put off is still in progress. The broker may bring it back a little late.
-      const awayMs = settlement?.fields?.alone ? Number(settlement.fields.hold_ms) + 1_000 : 0
+      const awayMs = settlement.fields?.alone ? Number(settlement.fields.hold_ms) + 1_000 : 0
       this.settledMs = Math.max(this.settledMs, now() + awayMs)
     }
+  }
+
+  /** During a deploy another worker may know a name that this one lacks. So the job waits, and uses no attempt. */
+  #spareUnknown({ id, headers, published_ms }: Delivery, failure: Settlement): Settlement {
+    const { names, queue, unknownJobWaitMs } = this.#plan
+    if (!names || names.has(headers.job)) return failure
+    const [text, ageMs] = [`this worker has no job ${JSON.stringify(headers.job)}`, Math.max(Date.now() - published_ms, 0)]
+    if (headers.job === undefined || ageMs >= unknownJobWaitMs) {
+      queue.transport.log(`message ${id} has failed: ${text}`)
+      return failure
+    }
+    const error = cut(`${text}, which waits for a worker that has it`)
+    if (now() > this.#unknownMs + 2 * UNKNOWN_HOLD_MAX_MS) queue.transport.log(`${queue.path}: ${error}`)
+    this.#unknownMs = Math.min(Math.max(this.#unknownMs + UNKNOWN_SPACING_MS, now()), now() + UNKNOWN_HOLD_MAX_MS)
+    const holdMs = Math.min(1_000 + ageMs / 60 + this.#unknownMs - now(), UNKNOWN_HOLD_MAX_MS)
+    return { verb: 'nack', fields: { hold_ms: Math.ceil(holdMs), alone: true, error } }
   }
 
   #begin(call: () => void): void {
@@ -212,8 +241,8 @@ export class Consumer {
     }
   }
 
-  #call(lease: Lease): Promise<Settlement> | Settlement | undefined {
-    if (lease.isLost) return lease.isCancelled ? CANCELLED : undefined
+  #call(lease: Lease): Promise<Settlement> | Settlement {
+    if (lease.isLost) return lease.isCancelled ? CANCELLED : GIVE_BACK
     if (this.#isGraceOver) return GIVE_BACK
     const { queue, elsewhere, extendForMs } = this.#plan
     const message = readMessage(lease, queue.name)
@@ -231,21 +260,35 @@ export class Consumer {
     if (this.#backoffMs) settlement = withBackoff(settlement, this.#backoffMs, attempts)
     const { verb, fields, result } = settlement.unfitResult ? this.#withoutResult(id, settlement.unfitResult) : settlement
     try {
-      if (verb === 'ack' && !result) return await queue.ack(receipt)
-      const body = JSON.stringify({ receipt, ...fields })
-      await queue.ask('POST', `/${verb}`, result ? `${body.slice(0, -1)},"result":${result}}` : body, 'result', 'settle')
+      await this.#send(receipt, { verb, fields, result })
     } catch (error) {
       const { status, message } = error as PlimsollError
       if (result && (status === 400 || status === 413)) {
         return this.#settle(delivery, settlement.unfitResult ? { verb } : { verb, unfitResult: message })
       }
-      // An older broker can only hold the whole queue.
-      if (fields?.alone && status === 400) return this.#settle(delivery, { verb, fields: { hold_ms: 1_000 } })
+      // An older broker can only hold the whole queue. An unknown job would block that queue, so it fails.
+      if (fields?.alone && status === 400) {
+        return this.#settle(delivery, { verb, fields: fields.error ? { error: fields.error } : { hold_ms: 1_000 } })
+      }
       // An older broker refuses a trace.
       if (fields?.trace && (status === 400 || status === 413)) {
         return this.#settle(delivery, { verb, fields: { ...fields, trace: undefined } })
       }
       queue.transport.log(`the ${verb} of message ${id} failed, so it may come again: ${message}`)
+    }
+  }
+
+  /** Outlasts an outage, unless the worker stops. */
+  async #send(receipt: string, { verb, fields, result }: Settlement): Promise<unknown> {
+    const { queue, extendForMs } = this.#plan
+    for (const endMs = now() + extendForMs; ; await pause(1_000)) {
+      try {
+        if (verb === 'ack' && !result) return await queue.ack(receipt)
+        const body = JSON.stringify({ receipt, ...fields })
+        return await queue.ask('POST', `/${verb}`, result ? `${body.slice(0, -1)},"result":${result}}` : body, 'result', 'settle')
+      } catch (error) {
+        if (!isOutage(error) || this.feed.poll.stopped.aborted || now() >= endMs) throw error
+      }
     }
   }
 
@@ -259,8 +302,8 @@ export class Consumer {
   }
 }
 
-function putBack(): Settlement {
-  return { verb: 'nack', fields: { hold_ms: Places.turnMs, alone: true } }
+function putBack(holdMs: number): Settlement {
+  return { verb: 'nack', fields: { hold_ms: holdMs, alone: true } }
 }
 
 /** Whether the failure of this delivery lets neither a retry begin, nor a message that waits for its key. */

@@ -19,6 +19,12 @@ export interface ScheduleOptions extends Omit<PublishOptions, 'key' | 'delayMs' 
   skipIfUnfinished?: boolean
 }
 
+/** The arguments of `scheduleJob`, for `syncSchedules`. */
+export interface ScheduledJob extends ScheduleOptions {
+  job: string
+  data?: unknown
+}
+
 /** A schedule as the HTTP API shows it, with names in camel case. Times are Unix milliseconds. */
 export interface ScheduleStatus {
   queue: string
@@ -49,18 +55,41 @@ export async function ask(queue: Operations, method: string, name: string, below
   return read(await queue.send({ method, path: path(queue, name) + below, body, resultField: 'name', lane: 'other' }))
 }
 
-export async function put(
-  queue: Operations,
-  name: string,
-  options: ScheduleOptions,
-  write: (options: PublishOptions) => Line,
-): Promise<ScheduleStatus> {
+type Write = (options: PublishOptions) => Line
+
+function define(options: ScheduleOptions, write: Write): { body: string; isUnique?: boolean } {
   const { cron, timeZone, everyMs, missed, skipIfUnfinished, ...rest } = options
   refuseUnknown(Object.fromEntries(Object.entries(rest).filter(([option]) => !MESSAGE_OPTIONS.includes(option))))
   const line = write(rest)
-  if (line.isUnique) await queue.requireUniqueKey()
   const message = { ...(JSON.parse(line.text) as Fields), idempotency_key: undefined }
   const body = JSON.stringify({ ...requestFields({ cron, timeZone, everyMs, missed, skipIfUnfinished }), message })
+  return { body, isUnique: line.isUnique }
+}
+
+export async function put(queue: Operations, name: string, options: ScheduleOptions, write: Write): Promise<ScheduleStatus> {
+  return store(queue, name, define(options, write))
+}
+
+/** It deletes last, so a failure leaves no job without its schedule. */
+export async function sync(
+  queue: Operations,
+  schedules: Record<string, ScheduledJob>,
+  write: (job: string, data: unknown, options: PublishOptions) => Line,
+): Promise<string[]> {
+  // A Map or an array would look empty, and delete them all.
+  if (Symbol.iterator in schedules) throw new TypeError('the schedules must be an object, with their names as keys')
+  const wanted = Object.entries(schedules).map(
+    ([name, { job, data, ...options }]) => [name, define(options, (rest) => write(job, data, rest))] as const,
+  )
+  await queue.createIfMissing()
+  for (const [name, definition] of wanted) await store(queue, name, definition)
+  const deleted = []
+  for (const { name } of await list(queue)) if (!Object.hasOwn(schedules, name) && (await remove(queue, name))) deleted.push(name)
+  return deleted
+}
+
+async function store(queue: Operations, name: string, { body, isUnique }: ReturnType<typeof define>): Promise<ScheduleStatus> {
+  if (isUnique) await queue.requireUniqueKey()
   try {
     const status = await ask(queue, 'PUT', name, '', body)
     await queue.compare()

@@ -3,9 +3,10 @@
 import { PlimsollError } from './errors.js'
 import type { Delivery } from './message.js'
 import { hasCode, type Operations, POLL_MS } from './operations.js'
+import { NEXT_MESSAGE, PATIENCE_MS, type Places } from './places.js'
 import { Poll } from './pool.js'
 import { Retry, TRY_MAX_MS } from './retry.js'
-import { Deadline, now, pause } from './time.js'
+import { after, clearTimeout, Deadline, now, pause } from './time.js'
 import type { Stream } from './transport.js'
 import type { Fields } from './values.js'
 
@@ -32,12 +33,15 @@ export class Feed {
   #stream?: Open
   #streamsFromMs: number
   #extra = 0
+  #isCrowded = false
+  #hasReservation = false
 
   constructor(
     private readonly queue: Operations,
     private readonly concurrency: number,
+    private readonly places: Places,
     private readonly fields: Fields,
-    private readonly deliver: (delivery: Delivery) => void,
+    private readonly deliver: (delivery: Delivery, isReserved: boolean) => void,
   ) {
     this.#streamsFromMs = concurrency <= CREDIT_MAX ? 0 : Infinity
   }
@@ -65,6 +69,12 @@ export class Feed {
     this.#onSettled?.()
   }
 
+  /** A message has found no place. Until places are soon free again, the feed reserves one before each receive. */
+  holdBack(): Promise<void> {
+    this.#isCrowded = true
+    return this.renewCredit()
+  }
+
   #endStream(stream: Open): Promise<void> {
     return (stream.ending ??= this.#askToEnd({}).then((hasEnded) => {
       if (this.#stream !== stream) return
@@ -79,6 +89,7 @@ export class Feed {
       while (!this.poll.stopped.aborted) {
         const sentMs = now()
         if (this.unsettled >= this.concurrency + this.#extra) await this.#nextSettled()
+        else if (this.#isCrowded) await this.#receiveInTurn()
         // A stream's credit is fixed, so it can begin only when all of it is free.
         else if (!onEmpty && this.unsettled === 0 && sentMs >= this.#streamsFromMs) await this.#followStream()
         else if (!(await this.#receive(onEmpty ? 0 : POLL_MS)) && onEmpty) {
@@ -106,8 +117,26 @@ export class Feed {
     return this.queue.transport.send<{ messages: Delivery[] }>(request, new Retry(Infinity, 0, { pauseMaxMs: PAUSE_MAX_MS }), this.poll)
   }
 
-  async #receive(waitMs: number): Promise<boolean> {
-    const max = Math.min(this.concurrency + this.#extra - this.unsettled, RECEIVE_MAX)
+  async #receiveInTurn(): Promise<void> {
+    const askedMs = now()
+    this.#hasReservation = Boolean(await this.places.take(NEXT_MESSAGE))
+    this.#isCrowded = this.#hasReservation && now() - askedMs > PATIENCE_MS
+    const cancelReservation = () => {
+      if (this.#hasReservation) this.places.cancelReservation()
+      this.#hasReservation = false
+    }
+    // A queue that does not answer must not keep the place from the others.
+    const timer = after(PATIENCE_MS, cancelReservation)
+    try {
+      if (this.#hasReservation && !this.poll.stopped.aborted) await this.#receive(0, 1)
+    } finally {
+      clearTimeout(timer)
+      cancelReservation()
+    }
+  }
+
+  async #receive(waitMs: number, most = RECEIVE_MAX): Promise<boolean> {
+    const max = Math.min(this.concurrency + this.#extra - this.unsettled, most)
     const { fields } = await this.#send('receive', { wait_ms: waitMs, max })
     for (const delivery of fields.messages) this.#take(delivery)
     return fields.messages.length > 0
@@ -115,7 +144,8 @@ export class Feed {
 
   #take(delivery: Delivery): void {
     this.unsettled++
-    this.deliver(delivery)
+    this.deliver(delivery, this.#hasReservation)
+    this.#hasReservation = false
   }
 
   async #followStream(): Promise<void> {

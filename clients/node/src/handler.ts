@@ -38,6 +38,9 @@ export interface Settlement {
   running?: Promise<unknown>
 }
 
+/** The worker has no job with the message's name. */
+export class UnknownJob extends Error {}
+
 /** Any nack ends a message that is cancelled. */
 export const CANCELLED: Settlement = { verb: 'nack' }
 /** With every version of the broker, a hold uses no attempt. */
@@ -104,7 +107,7 @@ export async function call({ handler }: Route, message: Message, lease: Lease, s
     const asked = safely(() => askedFor(error), undefined)
     if (asked) return asked
     if (lease.givesWay) transport.log(`message ${message.id} gives way to another job, and starts again later: ${describe(error)}`)
-    else transport.log(`the handler failed on message ${message.id}`, error)
+    else if (!(error instanceof UnknownJob)) transport.log(`the handler failed on message ${message.id}`, error)
     return { verb: 'nack', fields: { error: describe(error), trace: traceOf(error) } }
   }
 }

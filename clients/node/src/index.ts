@@ -1,6 +1,6 @@
 export { Client } from './client.js'
 export type { ClientOptions } from './client.js'
-export type { ScheduleOptions, ScheduleStatus } from './cron.js'
+export type { ScheduledJob, ScheduleOptions, ScheduleStatus } from './cron.js'
 export { Hold, PlimsollError, Reject, RetryLater } from './errors.js'
 export type { Call } from './groups.js'
 export type { Handler } from './handler.js'

@@ -2,10 +2,10 @@
 
 import { createHash } from 'node:crypto'
 import type { Plan } from './consumer.js'
-import { put, type ScheduleOptions, type ScheduleStatus } from './cron.js'
+import { put, type ScheduledJob, type ScheduleOptions, type ScheduleStatus, sync } from './cron.js'
 import { Reject, refuseUnknown } from './errors.js'
 import { Call, fanOut } from './groups.js'
-import { checkRoute, type Route } from './handler.js'
+import { checkRoute, type Route, UnknownJob } from './handler.js'
 import type { Message } from './message.js'
 import { Operations, type Shared } from './operations.js'
 import {
@@ -179,6 +179,11 @@ export class JobQueue extends Queue {
     return put(this.#operations, name, options, (rest) => this.#write(job, data, rest))
   }
 
+  /** Sets these schedules by name, and deletes all others of the queue. Resolves to the names of the deleted ones. */
+  syncSchedules(schedules: Record<string, ScheduledJob>): Promise<string[]> {
+    return sync(this.#operations, schedules, (job, data, options) => this.#write(job, data, options))
+  }
+
   async #enqueueAll(name: string, items: Iterable<unknown>, { then, group, ...options }: Partial<GroupOptions> = {}): Promise<unknown> {
     refuseSharedKey(options)
     if (then === undefined && group === undefined) {
@@ -258,7 +263,6 @@ async function parseData<Data>(json: unknown, parse: Parse<Data>): Promise<Data>
   }
 }
 
-// It is retried, because a worker of a newer version may know it.
 function unknownJob({ headers }: Message): never {
-  throw new Error(`this worker has no job ${JSON.stringify(headers.job)}`)
+  throw new UnknownJob(`this worker has no job ${JSON.stringify(headers.job)}`)
 }

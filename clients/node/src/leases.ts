@@ -5,19 +5,21 @@ import type { Settlement } from './handler.js'
 import type { Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
-import { after, clearTimeout, type Countdown, now } from './time.js'
+import { after, clearTimeout, type Countdown, now, pause } from './time.js'
 import type { Log } from './transport.js'
 import { toJson } from './values.js'
 
 const PROGRESS_MAX = 256
 // With their progress, so many fit into the 256 KiB of a request.
 const BATCH_MAX = 500
+const RETRY_MS = 100
 const REPORT_MS = 1_000
 // A broker that has refused progress may be upgraded.
 const REFUSED_MS = 600_000
 
 export class Lease {
   extendUntilMs = Infinity
+  hasBegun = false
   isRunning = false
   isHandled = false
   isLost = false
@@ -73,7 +75,7 @@ export class Lease {
   /** The handler's time counts from now. */
   begin(extendForMs: number, timeoutMs = 0): void {
     this.extendUntilMs = now() + Math.max(extendForMs, timeoutMs)
-    this.isRunning = true
+    this.hasBegun = this.isRunning = true
   }
 
   end(): void {
@@ -115,6 +117,7 @@ export class Lease {
 
 export class Leases {
   readonly #queue: Operations
+  readonly #areStrict: boolean
   readonly #held = new Set<Lease>()
   #dueMs = Infinity
   #timer?: NodeJS.Timeout
@@ -127,8 +130,9 @@ export class Leases {
     this.#plan(this.#reportMs)
   }
 
-  constructor(queue: Operations) {
+  constructor(queue: Operations, areStrict: boolean) {
     this.#queue = queue
+    this.#areStrict = areStrict
   }
 
   /** Whether one of them has run for a third of its length, or has progress to report. */
@@ -190,14 +194,21 @@ export class Leases {
     for (let at = 0; at < changed.length; at += BATCH_MAX) await this.#send(changed.slice(at, at + BATCH_MAX), new Retry(0, now()))
   }
 
+  /** A running job outlasts its lease while the broker is away. Only the broker can tell whether it has lost its message. */
   async #extend(leases: Lease[], lengthMs: number): Promise<void> {
-    const [askedMs, endMs] = [now(), Math.min(...leases.map((lease) => lease.after(1)))]
+    const [askedMs, isPerishable] = [now(), (lease: Lease) => this.#areStrict || !lease.hasBegun]
+    const ends = leases.filter((lease) => isPerishable(lease) || lease.after(1) > askedMs).map((lease) => lease.after(1))
+    const endMs = Math.min(...ends, askedMs + lengthMs)
     try {
       await this.#send(leases, new Retry(endMs - askedMs, askedMs, { pauseMaxMs: lengthMs / 6 }), lengthMs)
       for (const lease of leases) lease.sinceMs = askedMs
     } catch (error) {
       const mayPass = error instanceof PlimsollError && isTemporary(error)
-      for (const lease of leases) if (!mayPass || lease.after(1) <= Math.max(endMs, now())) this.#lose(lease, (error as Error).message)
+      for (const lease of leases) {
+        if (!mayPass || (isPerishable(lease) && lease.after(1) <= Math.max(endMs, now()))) this.#lose(lease, (error as Error).message)
+      }
+      // The next renewal is due at once.
+      await pause(RETRY_MS)
     }
   }
 

@@ -7,7 +7,7 @@ import { FollowUps, lacksRoom, needsReceipt, PAUSE_MAX_MS, publishingJob, type R
 import { type EnqueueHook, type JobHook, publishThrough } from './hooks.js'
 import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
 import type { Poll } from './pool.js'
-import { isTemporary, Retry } from './retry.js'
+import { isOutage, isTemporary, Retry } from './retry.js'
 import { now, pause } from './time.js'
 import type { Request, Transport } from './transport.js'
 import { type Fields, timeLimit } from './values.js'
@@ -105,7 +105,21 @@ export class Operations {
   }
 
   async send<Result = Fields>(request: Request, { repeatable = true } = {}, poll?: Poll): Promise<Result> {
-    return (await this.transport.send<Result>(request, new Retry(this.#shared.timeoutMs, now(), { repeatable }), poll)).fields
+    const retry = new Retry(this.#shared.timeoutMs, now(), { repeatable })
+    for (;;) {
+      try {
+        return (await this.transport.send<Result>(request, retry, poll)).fields
+      } catch (error) {
+        if (!repeatable || poll || !this.#outlasts(error)) throw error
+        retry.renew(now() + this.#shared.timeoutMs, PAUSE_MAX_MS)
+      }
+    }
+  }
+
+  /** Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait. */
+  #outlasts(outcome: unknown): outcome is PlimsollError {
+    const lease = isOutage(outcome) && !this.#shared.hasDeadline && publishingJob(this.transport.urls)?.lease
+    return Boolean(lease && !lease.lost.signal.aborted && !lease.stopping.signal.aborted)
   }
 
   get createsQueue(): boolean {
@@ -131,7 +145,8 @@ export class Operations {
       // A token that may not change the queue gets 403 for other settings.
       if (!hasCode(conflict, 'QUEUE_EXISTS', 'FORBIDDEN')) throw conflict
       const settings = await ask('GET', 'settings').catch((error) => Promise.reject(isTemporary(error) ? error : conflict))
-      return ask('PUT', 'result', { ...settings, ...named })
+      // Another worker that starts may change the queue meanwhile, so a needless second PUT could fail.
+      return Object.keys(named).length > 0 ? ask('PUT', 'result', { ...settings, ...named }) : settings
     })
     this.#logDifferences(current)
     return current
@@ -141,14 +156,21 @@ export class Operations {
     return this.declare({}, poll)
   }
 
+  /** Adds the key to a queue that has none. It affects only unique jobs. The broker refuses to replace another key. */
+  async addUniqueKey(current: Fields, poll?: Poll): Promise<void> {
+    if (hasHeader(current.unique_key, UNIQUE_HEADER)) return
+    const body = JSON.stringify({ unique_key: this.settings.unique_key })
+    await this.send({ method: 'PATCH', path: this.path, body, resultField: 'result' }, {}, poll).catch((cause: PlimsollError) => {
+      if (isTemporary(cause)) throw cause
+      throw new PlimsollError('QUEUE_EXISTS', `queue ${JSON.stringify(this.name)} cannot keep a job unique: ${cause.message}`, 409)
+    })
+  }
+
   /** Nothing is to be waited for once it has passed, so jobs keep their order. */
   requireUniqueKey(): Promise<void> | undefined {
     const check = async () => {
       try {
-        const key = (await this.createIfMissing()).unique_key
-        const advice = key ? 'it has another uniqueKey' : `update({ uniqueKey: [{ header: '${UNIQUE_HEADER}' }] }) changes that`
-        const said = `queue ${JSON.stringify(this.name)} cannot keep a job unique: ${advice}`
-        if (!hasHeader(key, UNIQUE_HEADER)) throw new PlimsollError('QUEUE_EXISTS', said, 409)
+        await this.addUniqueKey(await this.createIfMissing())
       } finally {
         this.#shared.unique.delete(this.name)
       }
@@ -203,8 +225,9 @@ export class Operations {
     const current = { ...OMITTED, ...shown }
     for (const [name, value] of Object.entries(this.settings)) {
       this.#shared.compared.add(this.#wanted)
-      const isFixed = FIXED.includes(name) && (name in shown || !hasHeader(value, UNIQUE_HEADER))
-      const advice = isFixed ? 'only a new queue can have that' : 'update() changes that'
+      // `addUniqueKey` adds it.
+      if (name === 'unique_key' && !(name in shown) && hasHeader(value, UNIQUE_HEADER)) continue
+      const advice = FIXED.includes(name) ? 'only a new queue can have that' : 'update() changes that'
       const [is, wanted] = [JSON.stringify(current[name]), JSON.stringify(value)]
       // The broker hides its secret, and no log may have this one.
       if (name === 'webhook') {
@@ -239,10 +262,11 @@ export class Operations {
     // Delayed messages have a limit of their own, and must not hold up the others at it.
     const kind = (line.isDelayed ? 'delayed' : 'ready') + (line.finalCode ?? '')
     const job = publishingJob(this.transport.urls)
-    const result =
+    let result =
       size > LINE_MAX
         ? new PlimsollError('BODY_TOO_LARGE', `the encoded message has more than ${LINE_MAX} bytes`, 413)
         : await (job ? this.#addForJob(job, kind, line, size) : this.#add(kind, line, size))
+    while (job && this.#outlasts(result)) result = afterTry(result.outcomeUnknown, await this.#addForJob(job, kind, line, size))
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
     if (!this.#isCompared) await this.compare()
     const { id, duplicate, resent } = result as Published & { resent?: true }
@@ -270,7 +294,7 @@ export class Operations {
     }
     const result = await (shared.batchers.get(own) ?? this.#followUps(own, job, finalCode)).add(text, size)
     if (isRefused(result) && job.lease.stopping.signal.aborted && !shared.hasDeadline) throw new Postponed(PAUSE_MAX_MS)
-    return mayBeStored ? Object.assign(result as object, result instanceof Error ? { outcomeUnknown: true } : { resent: true }) : result
+    return afterTry(mayBeStored, result)
   }
 
   #followUps(key: string, job: RunningJob, finalCode?: string): Batcher {
@@ -382,6 +406,11 @@ export class Operations {
     batchers.set(key, batcher)
     return batcher
   }
+}
+
+/** The result of a message that an earlier batcher has tried. */
+function afterTry(mayBeStored: boolean, result: unknown): unknown {
+  return mayBeStored ? Object.assign(result as object, result instanceof Error ? { outcomeUnknown: true } : { resent: true }) : result
 }
 
 export function hasCode(error: unknown, ...codes: string[]): error is PlimsollError {

@@ -2,11 +2,12 @@
 //
 // A job that waits may hold a lock or a transaction, so it has to end before another gets its place.
 
-import { Fifo } from './fifo.js'
-import { now } from './time.js'
+import { after, clearTimeout, now } from './time.js'
 
 // For so long, no job gives way to a kind that has itself given way. Otherwise two would restart each other without end.
 const REMEMBERED_MS = 3_600_000
+/** A message waits no longer for a place, because another worker may be idle. Short jobs free a place sooner. */
+export const PATIENCE_MS = 1_000
 
 /** Jobs of one kind are expected to wait alike. */
 interface Kind {
@@ -16,13 +17,16 @@ interface Kind {
   key: string
 }
 
+/** Stands in the line for a message that has yet to be received. */
+export const NEXT_MESSAGE: Kind = { name: '', key: '' }
+
 /** Those of one queue, or with child processes those of a whole worker. */
 export class Places {
   /** How long a job waits before it offers its place, and how long its kind then stays away. Tests shorten it. */
   static turnMs = 30_000
 
   readonly onChange: (() => void)[] = []
-  readonly #candidates = new Fifo<{ kind: Kind; answer(mayBegin: boolean): void }>()
+  readonly #candidates = new Set<{ kind: Kind; answer(mayBegin?: boolean): void; timer?: NodeJS.Timeout }>()
   /** The kind of each job that waits for room. */
   readonly #waiting = new Map<object, Kind>()
   readonly #offering = new Set<object>()
@@ -31,25 +35,49 @@ export class Places {
   readonly #gaveWay = new Map<string, { name: string; atMs: number }>()
   #awayNames = new Set<string>()
   #awayUntilMs = 0
+  #stalledMs = -Infinity
   #taken = 0
   #isOpen = false
 
-  constructor(private readonly count: number) {}
+  /** A place is not usable while its child process starts. */
+  constructor(
+    private readonly count: number,
+    private readonly countUsable = () => count,
+  ) {}
 
   get isStalled(): boolean {
     return this.#offering.size > 0 && this.#waiting.size >= this.count
   }
 
-  /** False if the job is to go back unstarted, to let others pass. */
-  take(kind: Kind): true | Promise<boolean> {
-    if (this.#taken < this.count && !this.#candidates.first && !this.#isBarred(kind)) {
+  /** False if the job is to go back unstarted, to let others pass. Undefined if no place has become free in time. */
+  take(kind: Kind, isReserved = false): boolean | Promise<boolean | undefined> {
+    if (isReserved) {
+      const isBarred = this.#isBarred(kind)
+      if (isBarred) this.cancelReservation()
+      return !isBarred
+    }
+    if (this.#candidates.size === 0 && this.#taken < this.countUsable() && !this.#isBarred(kind)) {
       this.#taken++
       return true
     }
     return new Promise((answer) => {
-      this.#candidates.push({ kind, answer })
-      this.#dispatch()
+      const giveUp = () => {
+        // In a stall, a job is about to give way.
+        if (this.isStalled || now() < this.#stalledMs + PATIENCE_MS) return void candidate.timer?.refresh()
+        this.#candidates.delete(candidate)
+        answer(undefined)
+        this.dispatch()
+      }
+      const candidate = { kind, answer, timer: kind === NEXT_MESSAGE ? undefined : after(PATIENCE_MS, giveUp) }
+      this.#candidates.add(candidate)
+      this.dispatch()
     })
+  }
+
+  /** Frees a place that was taken for NEXT_MESSAGE. */
+  cancelReservation(): void {
+    this.#taken--
+    this.dispatch()
   }
 
   /** Returns whether the job was asked to give way. */
@@ -59,7 +87,7 @@ export class Places {
     const wasAsked = this.#asked.delete(job)
     if (wasAsked) {
       this.#gaveWay.set(kind.key, { name: kind.name, atMs: now() })
-      const next = this.#candidates.first?.kind
+      const next = this.#candidates.values().next().value?.kind
       if (next && next.name !== kind.name) {
         // Any of these would take the place back after one job, and wait in it for a whole turn.
         this.#awayNames = new Set([...this.#gaveWay.values(), ...this.#waiting.values()].map(({ name }) => name))
@@ -74,7 +102,7 @@ export class Places {
   /** Ends the limit. */
   open(): void {
     this.#isOpen = true
-    this.#dispatch()
+    this.dispatch()
   }
 
   noteWait(job: object, kind: Kind, isWaiting: boolean): void {
@@ -93,28 +121,34 @@ export class Places {
     }
     this.#offering.add(job)
     this.#changed(wasStalled)
-    const isNeeded = this.isStalled && this.#candidates.length > 0 && ![...this.#asked].some((asked) => this.#offering.has(asked))
+    const isNeeded = this.isStalled && this.#candidates.size > 0 && ![...this.#asked].some((asked) => this.#offering.has(asked))
     if (isNeeded) this.#asked.add(job)
     return isNeeded
   }
 
   #changed(wasStalled: boolean): void {
-    if (wasStalled !== this.isStalled) for (const listener of this.onChange) listener()
-    this.#dispatch()
+    if (wasStalled !== this.isStalled) {
+      this.#stalledMs = now()
+      for (const listener of this.onChange) listener()
+    }
+    this.dispatch()
   }
 
   #isBarred(kind: Kind): boolean {
     if (this.#awayNames.has(kind.name) && now() < this.#awayUntilMs) return true
     const atMs = this.#gaveWay.get(kind.key)?.atMs
+    if (kind === NEXT_MESSAGE) return this.isStalled
     if (this.isStalled) return atMs !== undefined || [...this.#waiting.values()].some(({ key }) => key === kind.key)
     return atMs !== undefined && now() < atMs + Places.turnMs
   }
 
-  #dispatch(): void {
-    for (let first; (first = this.#candidates.first); this.#candidates.shift()) {
+  dispatch(): void {
+    for (const first of this.#candidates) {
       const mayBegin = this.#isOpen || !this.#isBarred(first.kind)
-      if (mayBegin && this.#taken >= this.count && !this.#isOpen) return
+      if (mayBegin && !this.#isOpen && this.#taken >= this.countUsable()) return
       if (mayBegin) this.#taken++
+      this.#candidates.delete(first)
+      clearTimeout(first.timer)
       first.answer(mayBegin)
     }
   }

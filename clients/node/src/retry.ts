@@ -1,6 +1,6 @@
 // Decides when to try again. The caller supplies time and randomness.
 
-import { copied, type PlimsollError } from './errors.js'
+import { copied, PlimsollError } from './errors.js'
 
 // The broker remembers a key for five minutes. A later retry could store the message twice.
 const KEY_LASTS_MS = 240_000
@@ -75,6 +75,11 @@ export class Retry {
 
 function rateHintMs({ code, retryAfterMs }: PlimsollError): number {
   return code === 'rate_limited' ? (retryAfterMs ?? 0) : 0
+}
+
+/** Whether the broker is away, as seen directly or through a proxy. */
+export function isOutage(outcome: unknown): outcome is PlimsollError {
+  return outcome instanceof PlimsollError && (outcome.code === 'CONNECTION_FAILED' || [502, 503, 504].includes(outcome.status ?? 0))
 }
 
 export function isTemporary({ code, status }: PlimsollError): boolean {

@@ -23,6 +23,10 @@ export interface WorkerOptions {
   leaseMs?: number
   /** The lease is extended for at most this long, so that a stuck handler loses its message; an hour by default. */
   extendForMs?: number
+  /** Whether a handler loses its lease when that runs out while the broker is unreachable. By default the handler goes on. */
+  strictLeases?: boolean
+  /** For so long after its publish, a job whose name the worker lacks waits without using attempts; a day by default. */
+  unknownJobWaitMs?: number
   /** A handler that takes longer has failed, and its `message.leaseLost` is aborted. Its retry waits for its end. */
   timeoutMs?: number
   /** So long after a stop, the messages still in progress are given back without losing an attempt; never by default. */
@@ -37,7 +41,7 @@ export interface WorkerOptions {
 
 export function makePlan(queue: Operations, route: Plan['route'], options: WorkerOptions, backoffMs?: number): Plan {
   const { concurrency = 1, leaseMs, extendForMs = 3_600_000, timeoutMs, graceMs, consumer, ...more } = options
-  const { throttles = [], partialGroups, ...unknown } = more
+  const { throttles = [], partialGroups, strictLeases = false, unknownJobWaitMs = 86_400_000, ...unknown } = more
   refuseUnknown(unknown)
   timeLimit(graceMs ?? 0, 'graceMs')
   if (!(concurrency >= 1 && concurrency < Infinity)) throw new TypeError('concurrency must be at least 1, and finite')
@@ -50,6 +54,8 @@ export function makePlan(queue: Operations, route: Plan['route'], options: Worke
     route: partialGroups ? route : (message) => unlessIncomplete(route(message), message),
     concurrency: Math.floor(concurrency),
     extendForMs,
+    strictLeases,
+    unknownJobWaitMs: timeLimit(unknownJobWaitMs, 'unknownJobWaitMs'),
     receiveFields,
     throttles: throttles.map(writeThrottle),
     backoffMs,

@@ -28,14 +28,14 @@ export interface Application {
 /** A mistake that its text explains, without a stack trace. */
 export class Mistake extends Error {}
 
-export async function load({ modules, queues, concurrency }: Flags): Promise<Application> {
+export async function load({ modules, queues, concurrency, strictLeases, unknownJobWaitMs }: Flags): Promise<Application> {
   markProcess('command')
   const loaded: Exports[] = []
   const found = (importing.queues ??= [])
   for (const url of new Set(modules.map(locate))) loaded.push(await import(url))
   importing.queues = undefined
 
-  const all = found.map((plan) => plan({ concurrency, consumer: `${hostname()}:${process.pid}` }))
+  const all = found.map((plan) => plan({ concurrency, strictLeases, unknownJobWaitMs, consumer: `${hostname()}:${process.pid}` }))
   const plans = all.filter(({ queue }) => queues?.includes(queue.name) ?? true)
   const names = plans.map(({ queue }) => queue.name)
   const [missing, twice] = [queues?.find((name) => !names.includes(name)), names.find((name, at) => names.indexOf(name) < at)]

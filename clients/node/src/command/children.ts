@@ -28,7 +28,7 @@ export class Children {
     private readonly place: ForkOptions,
     private readonly log: Log,
   ) {
-    this.places = new Places(flags.concurrency)
+    this.places = new Places(flags.concurrency, () => [...this.#all].filter(({ state }) => state === 'idle' || state === 'busy').length)
     setMaxListeners(0, this.#stop.signal)
   }
 
@@ -71,6 +71,7 @@ export class Children {
       if (child.state !== 'busy' && (isStopped || child.jobs >= this.flags.maxJobs)) child.dismiss()
       while (child.state === 'idle' && this.#waiting.length > 0) this.#waiting.shift()?.(child)
     }
+    this.places.dispatch()
   }
 
   async #keep(slot: number, onBroken: () => void): Promise<void> {

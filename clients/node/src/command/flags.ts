@@ -13,6 +13,9 @@ Imports the modules, and runs the jobs that they define. A module is a file or a
   --concurrency N    no child processes, but so many jobs of each queue at once in this process
   --max-jobs N       replace a child process after so many jobs
   --grace SECONDS    the time for jobs to finish after SIGTERM or SIGINT, before they are given back; 25 by default
+  --strict-leases    end a job whose lease runs out while the broker is unreachable
+  --unknown-job-wait SECONDS
+                     how long a job with an unknown name waits for another worker; 86400 by default
   --until-empty      stop when no job is ready or in progress
   -h, --help         show this text`
 
@@ -28,6 +31,8 @@ export function readFlags(args: string[], processors: number) {
       concurrency: { type: 'string' },
       'max-jobs': { type: 'string' },
       grace: { type: 'string' },
+      'strict-leases': { type: 'boolean' },
+      'unknown-job-wait': { type: 'string' },
       'until-empty': { type: 'boolean' },
       help: { type: 'boolean', short: 'h' },
     },
@@ -39,8 +44,12 @@ export function readFlags(args: string[], processors: number) {
     return Number(text)
   }
   const [processes, concurrency, maxJobs] = [count('processes', PROCESSES_MAX), count('concurrency'), count('max-jobs')]
-  const { grace = '25', help, queue: queues } = values
-  if (!/^\d*\.?\d+$/.test(grace)) throw new TypeError('--grace must be a number of seconds')
+  const milliseconds = (name: 'grace' | 'unknown-job-wait', otherwise: string) => {
+    const text = values[name] ?? otherwise
+    if (!/^\d*\.?\d+$/.test(text)) throw new TypeError(`--${name} must be a number of seconds`)
+    return Number(text) * 1_000
+  }
+  const { help, queue: queues } = values
   if (concurrency && (processes || maxJobs)) throw new TypeError('--concurrency cannot be combined with --processes or --max-jobs')
   if (modules.length === 0 && !help) throw new TypeError('name the module that defines the jobs')
   return {
@@ -50,7 +59,9 @@ export function readFlags(args: string[], processors: number) {
     hasChildren: !concurrency,
     concurrency: concurrency ?? processes ?? Math.min(processors, PROCESSES_MAX),
     maxJobs: maxJobs ?? Infinity,
-    graceMs: Number(grace) * 1_000,
+    graceMs: milliseconds('grace', '25'),
+    strictLeases: values['strict-leases'],
+    unknownJobWaitMs: milliseconds('unknown-job-wait', '86400'),
     untilEmpty: values['until-empty'],
   }
 }

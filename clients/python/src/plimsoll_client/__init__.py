@@ -2,7 +2,7 @@
 
 from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, AsyncQueue
 from ._client import Client, Enqueued, Job, JobQueue, Queue
-from ._cron import ScheduleOptions
+from ._cron import ScheduledJob, ScheduleOptions
 from ._errors import Hold, PlimsollError, Reject, RetryLater
 from ._groups import Call
 from ._hooks import Outgoing
@@ -42,6 +42,7 @@ __all__ = [
     "Reject",
     "RetryLater",
     "ScheduleOptions",
+    "ScheduledJob",
     "Throttle",
     "Worker",
     "WorkerOptions",

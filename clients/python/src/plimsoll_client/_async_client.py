@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from . import _cron
-from ._cron import ScheduleOptions
+from ._cron import ScheduledJob, ScheduleOptions
 from ._groups import Call
 from ._io import wait
 from ._jobs import BaseJob, Calls, Registry, plans
@@ -184,6 +184,9 @@ class AsyncJobQueue(AsyncQueue):
         self, name: str, job: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[ScheduleOptions]
     ) -> dict[str, Any]:
         return await wait(_cron.put(self._operations, name, self._registry.write(job, arguments, _cron.message_options(options)), options))
+
+    async def sync_schedules(self, schedules: Mapping[str, ScheduledJob]) -> list[str]:
+        return await wait(_cron.sync(self._operations, self._registry.write_schedules(schedules)))
 
     async def enqueue(
         self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]

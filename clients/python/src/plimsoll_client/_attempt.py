@@ -133,7 +133,7 @@ class Attempt:
         now = now_ms()
         if self._lease.message.lease_lost.is_set() or (self._needs_fresh_lease and now > self._lease.after(1 / 2)):
             return False
-        timeout_ms = self._route.timeout_ms
+        timeout_ms, self._lease.has_begun = self._route.timeout_ms, True
         self._lease.extend_until_ms = now + max(self._extend_for_ms, timeout_ms or 0)
         if timeout_ms is not None:
             self._io.post(self._set_timer, timeout_ms)

@@ -179,7 +179,7 @@ class Children:
 
     def __init__(self, command: Command, count: int, max_jobs: int | None) -> None:
         self._command, self._count, self._max_jobs = command, count, max_jobs
-        self.places = Places(count)
+        self.places = Places(count, lambda: sum(child.is_ready and not child.ending.done() for child in self._all))
         self._all: set[Child] = set()
         self._idle: list[Child] = []
         self._waiting: deque[asyncio.Future[Child | None]] = deque()
@@ -210,6 +210,8 @@ class Children:
             resolve(self._waiting.popleft(), child)
         else:
             self._idle.append(child)
+        if not child.jobs:
+            self.places.dispatch()
 
     def stop(self) -> None:
         if not self._is_stopped:

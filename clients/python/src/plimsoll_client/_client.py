@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 
 from . import _cron
-from ._cron import ScheduleOptions
+from ._cron import ScheduledJob, ScheduleOptions
 from ._groups import Call
 from ._jobs import BaseJob, Calls, Registry, plans
 from ._message import Message
@@ -209,6 +209,10 @@ class JobQueue(Queue):
     ) -> dict[str, Any]:
         """As `set_schedule`, for the job with this name."""
         return block(_cron.put(self._operations, name, self._registry.write(job, arguments, _cron.message_options(options)), options))
+
+    def sync_schedules(self, schedules: Mapping[str, ScheduledJob]) -> list[str]:
+        """Sets these schedules by name, and deletes all others of the queue. Returns the names of the deleted ones."""
+        return block(_cron.sync(self._operations, self._registry.write_schedules(schedules)))
 
     def enqueue(
         self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]

@@ -14,6 +14,7 @@ from importlib import import_module
 from ._children import EXIT_MS, CannotStart, Children, Command
 from ._errors import PlimsollError
 from ._jobs import Registry, plans
+from ._options import WorkerOptions
 from ._running import running
 from ._signals import NUMBERS
 from ._worker import AsyncWorker, BaseWorker, Worker
@@ -58,6 +59,9 @@ def _parse() -> argparse.Namespace:
     where.add_argument("--concurrency", type=int, metavar="N", help="no children: so many jobs of each queue in threads or tasks")
     parser.add_argument("--max-jobs", type=int, metavar="N", help="replace a child after so many jobs")
     parser.add_argument("--grace", type=float, default=25, metavar="SECONDS", help="how long jobs may go on after SIGTERM (default: 25)")
+    parser.add_argument("--strict-leases", action="store_true", help="end a job whose lease runs out while the broker is unreachable")
+    waits = "how long a job with an unknown name waits for another worker (default: 86400)"
+    parser.add_argument("--unknown-job-wait", type=float, default=86_400, metavar="SECONDS", help=waits)
     parser.add_argument("--until-empty", action="store_true", help="end when no job is ready or running")
     flags = parser.parse_intermixed_args()
     for name in ("processes", "concurrency", "max_jobs"):
@@ -65,8 +69,9 @@ def _parse() -> argparse.Namespace:
             parser.error(f"--{name.replace('_', '-')} must be at least 1")
     if (flags.processes or 0) > PROCESSES_MAX:
         parser.error(f"--processes must be at most {PROCESSES_MAX}")
-    if not flags.grace >= 0:
-        parser.error("--grace must be 0 or more")
+    for name in ("grace", "unknown_job_wait"):
+        if not getattr(flags, name) >= 0:
+            parser.error(f"--{name.replace('_', '-')} must be 0 or more")
     if flags.concurrency and flags.max_jobs:
         parser.error("--max-jobs needs child processes, and --concurrency has none")
     if not flags.concurrency and os.name != "posix":
@@ -87,7 +92,8 @@ def main() -> None:
     processors = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     count = flags.concurrency or flags.processes or min(processors, PROCESSES_MAX)
     name, queues = f"{socket.gethostname()[:56]}:{os.getpid()}", [registry.queue.name for registry in registries]
-    planned = plans(registries, {"concurrency": count, "consumer": name, "grace_ms": flags.grace * 1_000})
+    options: WorkerOptions = {"concurrency": count, "consumer": name, "grace_ms": flags.grace * 1_000}
+    planned = plans(registries, {**options, "strict_leases": flags.strict_leases, "unknown_job_wait_ms": flags.unknown_job_wait * 1_000})
     where = f"concurrency {count}" if flags.concurrency else f"{count} process{'es' * (count > 1)}"
     print(f"{name} works on {', '.join(map(repr, queues))} with {where}", file=sys.stderr)
     for number, handler in before.items():

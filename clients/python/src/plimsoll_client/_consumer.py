@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import time
 import uuid
 from collections.abc import Callable, Set
 from contextlib import suppress
@@ -11,6 +12,7 @@ from typing import Any
 
 from ._attempt import Attempt, Runners
 from ._errors import PlimsollError
+from ._failure import BYTES_MAX, cut
 from ._feed import Feed
 from ._handler import ACK, CANCELLED, GIVE_BACK, Route, Settlement, is_failure, with_backoff
 from ._io import io_loop, resolve, spawn
@@ -18,9 +20,10 @@ from ._leases import Arrivals, Lease, Leases
 from ._linger import Linger
 from ._message import Event, Message, read_message
 from ._operations import RESULT_ERROR, Operations
+from ._options import UNIQUE_PART
 from ._places import Kind, Places
 from ._process import now_ms
-from ._retry import Retry, is_temporary
+from ._retry import Retry, is_outage, is_temporary
 from ._running import running as running_jobs
 from ._transport import Request, pause
 from ._values import encode_request
@@ -34,6 +37,9 @@ TIMED_OUT_MAX = 1_000
 WIND_UP_SECONDS = 0.1
 # If even fresh extensions arrive half used up, the lease is too short for the network, and waiting does not help.
 RENEWALS_MAX = 3
+# Jobs with unknown names come back so far apart, and within that time. Otherwise many of them would keep the worker from all others.
+UNKNOWN_SPACING_MS = 100
+UNKNOWN_HOLD_MAX_MS = 60_000
 
 
 @dataclass(frozen=True)
@@ -49,6 +55,8 @@ class Plan:
     backoff_ms: int | None
     """Only for named jobs: the first retry delay, if the queue has none."""
     grace_ms: float
+    strict_leases: bool
+    unknown_job_wait_ms: float
     names: Set[str] = frozenset()
     """Those of its jobs."""
 
@@ -62,8 +70,7 @@ class Consumer:
         """When the last receive was sent that brought nothing."""
         self._plan, self._runners, self._stopping, self._arrivals, self._on_failure = plan, runners, stopping, arrivals, on_failure
         self._session = {"session": uuid.uuid4().hex, "throttles": plan.throttles} if plan.throttles else {}
-        self.feed = Feed(plan.queue, plan.concurrency, {**plan.receive_fields, **self._session}, self._accept)
-        self._leases = Leases(plan.queue, on_failure)
+        self._leases = Leases(plan.queue, plan.strict_leases, on_failure)
         self._linger = Linger(plan.concurrency)
         self._attempts: dict[Lease, Attempt] = {}
         self._timed_out: set[asyncio.Future[Any]] = set()
@@ -71,6 +78,8 @@ class Consumer:
         self._is_abandoned = self._has_broken_pool = False
         self._places = runners.children.places if runners.children else Places(plan.concurrency)
         self._places.on_change.append(self._widen_feed)
+        self.feed = Feed(plan.queue, plan.concurrency, self._places, {**plan.receive_fields, **self._session}, self._accept)
+        self._unknown_ms = -math.inf
         self._handling: set[asyncio.Task[None]] = set()
         self._backoff_ms = 0
         self._has_warned_of_result = False
@@ -118,13 +127,16 @@ class Consumer:
 
     async def _prepare_queue(self) -> dict[str, Any]:
         """A worker waits for its broker, however long that takes."""
+        queue = self._plan.queue
         while True:
             try:
-                return await self._plan.queue.create_if_missing()
+                if UNIQUE_PART in queue.settings.get("unique_key", ()):
+                    await queue.require_unique_key()
+                return await queue.create_if_missing()
             except PlimsollError as error:
                 if not is_temporary(error):
                     raise
-                await pause(self._plan.queue.path, error, 1_000)
+                await pause(queue.path, error, 1_000)
 
     async def _renew_session(self) -> None:
         """All handlers may be too busy to receive."""
@@ -138,31 +150,30 @@ class Consumer:
         with suppress(PlimsollError):
             await self._plan.queue.transport.send(request, Retry(timeout_ms, now_ms()))
 
-    def _accept(self, delivery: dict[str, Any]) -> None:
+    def _accept(self, delivery: dict[str, Any], is_reserved: bool) -> None:
         lost = Event(self._stopping)
         message = read_message(delivery, self._plan.queue.name, lost)
         lease = Lease(message, lost, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
         self._leases.add(lease)
         self._linger.note_arrival(self.feed.unsettled)
-        task = asyncio.create_task(self._handle(lease))
+        task = asyncio.create_task(self._handle(lease, is_reserved))
         self._handling.add(task)
         task.add_done_callback(self._handling.discard)
 
-    async def _handle(self, lease: Lease) -> None:
+    async def _handle(self, lease: Lease, is_reserved: bool) -> None:
         has_place = True
         try:
-            settlement = await self._run_in_place(lease)
+            settlement = await self._run_in_place(lease, is_reserved)
             lease.is_handled = True
             attempt = self._attempts.pop(lease, None)
             running = attempt.running if attempt else None
             if running and not running.done() and await self._runs_on(running, WIND_UP_SECONDS):
                 has_place = False
                 await self._set_aside(lease, running)
-            if settlement:
-                await self._settle(lease, settlement)
-                if settlement.fields.get("alone"):
-                    # A job that is put off is still in progress. The broker may bring it back a little late.
-                    self.settled_ms = max(self.settled_ms, now_ms() + settlement.fields["hold_ms"] + 1_000)
+            await self._settle(lease, self._spare_unknown(lease.message, settlement) if is_failure(settlement) else settlement)
+            if settlement.fields.get("alone"):
+                # A job that is put off is still in progress. The broker may bring it back a little late.
+                self.settled_ms = max(self.settled_ms, now_ms() + settlement.fields["hold_ms"] + 1_000)
         except Exception as error:
             self._on_failure(error)
         finally:
@@ -170,6 +181,22 @@ class Consumer:
             self.settled_ms = max(self.settled_ms, now_ms())
             if has_place:
                 self.feed.settled()
+
+    def _spare_unknown(self, message: Message, failure: Settlement) -> Settlement:
+        """During a deploy another worker may know a name that this one lacks. So the job waits, and uses no attempt."""
+        plan, name, now = self._plan, message.headers.get("job"), now_ms()
+        if not plan.names or name in plan.names or message.cancelled:
+            return failure
+        text, age_ms = f"this worker has no job {name!r}", max(time.time() * 1_000 - message.published_ms, 0)
+        if name is None or age_ms >= plan.unknown_job_wait_ms:
+            warn(f"message {message.id} has failed: {text}")
+            return failure
+        text += ", which waits for a worker that has it"
+        if now > self._unknown_ms + 2 * UNKNOWN_HOLD_MAX_MS:
+            warn(f"{plan.queue.path}: {text}")
+        self._unknown_ms = min(max(self._unknown_ms + UNKNOWN_SPACING_MS, now), now + UNKNOWN_HOLD_MAX_MS)
+        hold_ms = min(1_000 + age_ms / 60 + self._unknown_ms - now, UNKNOWN_HOLD_MAX_MS)
+        return Settlement("nack", {"hold_ms": int(hold_ms), "alone": True, "error": cut(text, BYTES_MAX)})
 
     async def _set_aside(self, lease: Lease, running: "asyncio.Future[Any]") -> None:
         """A handler that outlives its timeout gives up its place. It keeps its lease, so that its retry does not run beside it."""
@@ -200,20 +227,22 @@ class Consumer:
         """One more message shows whether another job needs a place."""
         self.feed.widen(int(self._places.is_stalled() and len(self._attempts) >= self._plan.concurrency))
 
-    async def _run_in_place(self, lease: Lease) -> Settlement | None:
+    async def _run_in_place(self, lease: Lease, is_reserved: bool) -> Settlement:
         message, places = lease.message, self._places
         kind = Kind((message.queue, message.headers.get("job")), None) if len(self._plan.names) > 1 else Kind(message.queue, message.id)
-        if await places.take(kind):
+        if (may_begin := await places.take(kind, is_reserved)) is None:
+            self.feed.hold_back()
+            return Settlement("nack", {"hold_ms": 1, "alone": True})
+        if may_begin:
             try:
                 settlement = await self._run_handler(lease, kind)
             finally:
                 gave_way = places.release(lease, kind)
-            if not (gave_way and settlement and is_failure(settlement)) or settlement.exit:
+            if not (gave_way and is_failure(settlement)) or settlement.exit:
                 return settlement
         return Settlement("nack", {"hold_ms": places.turn_ms, "alone": True})
 
-    async def _run_handler(self, lease: Lease, kind: Kind) -> Settlement | None:
-        """None if the lease was lost before the handler could begin."""
+    async def _run_handler(self, lease: Lease, kind: Kind) -> Settlement:
         route, renewals = self._plan.route(lease.message), 0
         while not lease.message.lease_lost.is_set():
             if self._is_abandoned:
@@ -229,7 +258,7 @@ class Consumer:
                 return GIVE_BACK
             renewals += 1
             await asyncio.wait([self._leases.renew()])
-        return CANCELLED if lease.lost.is_cancelled else None
+        return CANCELLED if lease.lost.is_cancelled else GIVE_BACK
 
     async def _settle(self, lease: Lease, settlement: Settlement) -> None:
         if settlement.exit:
@@ -240,29 +269,42 @@ class Consumer:
         self._has_broken_pool = bool(settlement.broken_pool)
         if settlement is ACK:
             await self._linger.wait(self.feed.unsettled)
-        if self.feed.ending:
+        if self.feed.ending and not self.feed.ending.done():
             await asyncio.wait([self.feed.ending])
         if self._backoff_ms:
             settlement = with_backoff(settlement, self._backoff_ms, lease.message.attempts)
         if (unfit := settlement.unfit_result) is not None:
             settlement = self._without_result(lease.message, unfit)
         try:
-            if settlement is ACK:
-                return await self._plan.queue.ack(lease.receipt)
-            body = encode_request({"receipt": lease.receipt, **settlement.fields})
-            body = body[:-1] + b',"result":' + settlement.result + b"}" if settlement.result else body
-            await self._plan.queue.send(Request(f"{self._plan.queue.path}/{settlement.verb}", body, "result", lane="settle"))
+            await self._send_settlement(lease, settlement)
         except PlimsollError as error:
             if settlement.result and error.status in (400, 413):
                 return await self._settle(lease, ACK if unfit is not None else Settlement("ack", unfit_result=error.message))
-            # An older broker can only hold the whole queue.
+            # An older broker can only hold the whole queue. An unknown job would block that queue, so it fails.
             if "alone" in settlement.fields and error.status == 400:
-                return await self._settle(lease, Settlement("nack", {"hold_ms": 1_000}))
+                text = settlement.fields.get("error")
+                return await self._settle(lease, Settlement("nack", {"error": text} if text else {"hold_ms": 1_000}))
             # An older broker refuses a trace.
             if "trace" in settlement.fields and error.status in (400, 413):
                 fields = {name: value for name, value in settlement.fields.items() if name != "trace"}
                 return await self._settle(lease, Settlement(settlement.verb, fields))
             warn(f"the {settlement.verb} of message {lease.message.id} failed, so it may come again: {error.message}")
+
+    async def _send_settlement(self, lease: Lease, settlement: Settlement) -> None:
+        """Outlasts an outage, unless the worker stops."""
+        queue, end_ms = self._plan.queue, now_ms() + self._plan.extend_for_ms
+        while True:
+            try:
+                if settlement is ACK:
+                    return await queue.ack(lease.receipt)
+                body = encode_request({"receipt": lease.receipt, **settlement.fields})
+                body = body[:-1] + b',"result":' + settlement.result + b"}" if settlement.result else body
+                await queue.send(Request(f"{queue.path}/{settlement.verb}", body, "result", lane="settle"))
+                return
+            except PlimsollError as error:
+                if not is_outage(error) or self._stopped.done() or now_ms() >= end_ms:
+                    raise
+                await asyncio.sleep(1)
 
     def _without_result(self, message: Message, reason: str) -> Settlement:
         """The work is done, so it is not repeated. A named job's caller learns why it gets no result."""

@@ -34,6 +34,16 @@ class ScheduleOptions(TypedDict, total=False):
     fairness_key: str | None
 
 
+class _ScheduledName(TypedDict):
+    job: str
+
+
+class ScheduledJob(_ScheduledName, ScheduleOptions, total=False):
+    """The arguments of `schedule_job`, for `sync_schedules`."""
+
+    arguments: Mapping[str, Any] | None
+
+
 def message_options(options: ScheduleOptions) -> PublishOptions:
     refuse_unknown(options, ScheduleOptions.__optional_keys__)
     return cast(PublishOptions, {name: value for name, value in options.items() if name not in TIMES})
@@ -61,6 +71,14 @@ async def put(queue: Operations, name: str, line: Line, options: ScheduleOptions
         shown = await queue.send(request)
     await queue.compare_once()
     return shown
+
+
+async def sync(queue: Operations, wanted: Mapping[str, tuple[Line, ScheduleOptions]]) -> list[str]:
+    """It deletes last, so a failure leaves no job without its schedule."""
+    await queue.create_if_missing()
+    for name, (line, options) in wanted.items():
+        await put(queue, name, line, options)
+    return [name for shown in await list_all(queue) if (name := shown["name"]) not in wanted and await delete(queue, name)]
 
 
 async def ask(queue: Operations, method: str, name: str, below: str) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import Any
 from ._errors import PlimsollError
 from ._io import io_loop, spawn
 from ._operations import POLL_MS, Operations
+from ._places import NEXT_MESSAGE, PATIENCE_MS, Places
 from ._process import now_ms
 from ._retry import TRY_MAX_MS, Retry
 from ._transport import Poll, Reply, Request, Stream
@@ -22,13 +23,18 @@ RECEIVE_MAX = 32
 PAUSE_MAX_MS = 30_000
 END_MS = 2_000
 
+# Gets a delivery, and whether a place is reserved for it.
+Deliver = Callable[[dict[str, Any], bool], None]
+
 
 class Feed:
-    def __init__(self, queue: Operations, concurrency: int, fields: Mapping[str, Any], deliver: Callable[[dict[str, Any]], None]) -> None:
+    def __init__(self, queue: Operations, concurrency: int, places: Places, fields: Mapping[str, Any], deliver: Deliver) -> None:
         self.unsettled = 0
         self.ending: asyncio.Task[None] | None = None
         """Until this is done, each settled message would make the stream lease another."""
         self._queue, self._concurrency, self._fields, self._deliver = queue, concurrency, fields, deliver
+        self._places = places
+        self._is_crowded = self._has_reservation = False
         self._has_room = asyncio.Event()
         self._poll = Poll()
         self._stream: Stream | None = None
@@ -53,6 +59,12 @@ class Feed:
         self._extra = extra
         self._has_room.set()
 
+    def hold_back(self) -> None:
+        """A message has found no place. Until places are soon free again, the feed reserves one before each receive."""
+        if self._stream and not self._is_crowded and not self._poll.is_stopped:
+            self.ending = spawn(self._end(self._stream))
+        self._is_crowded = True
+
     def stop(self, task: "asyncio.Task[None]") -> None:
         """Ends the task that runs this feed. Messages that are on their way are still delivered, unless the broker hangs."""
         self._poll.is_stopped = True
@@ -73,6 +85,8 @@ class Feed:
                 if self.unsettled >= self._concurrency + self._extra:
                     self._has_room.clear()
                     await self._has_room.wait()
+                elif self._is_crowded:
+                    await self._receive_in_turn()
                 elif on_empty:
                     sent_ms = now_ms()
                     if not await self._receive(0):
@@ -93,14 +107,33 @@ class Feed:
         request = Request(f"{self._queue.path}/{verb}", body, "messages", lane=None, is_stream=verb == "stream")
         return await self._queue.transport.send(request, Retry(math.inf, 0, pause_max_ms=PAUSE_MAX_MS), self._poll)
 
-    async def _receive(self, wait_ms: int) -> bool:
-        reply = await self._send("receive", wait_ms=wait_ms, max=min(self._concurrency + self._extra - self.unsettled, RECEIVE_MAX))
+    async def _receive_in_turn(self) -> None:
+        asked_ms = now_ms()
+        self._has_reservation = bool(await self._places.take(NEXT_MESSAGE))
+        self._is_crowded = self._has_reservation and now_ms() - asked_ms > PATIENCE_MS
+        # A queue that does not answer must not keep the place from the others.
+        timer = io_loop().call_later(PATIENCE_MS / 1_000, self._cancel_reservation)
+        try:
+            if self._has_reservation:
+                await self._receive(0, 1)
+        finally:
+            timer.cancel()
+            self._cancel_reservation()
+
+    def _cancel_reservation(self) -> None:
+        if self._has_reservation:
+            self._has_reservation = False
+            self._places.cancel_reservation()
+
+    async def _receive(self, wait_ms: int, most: int = RECEIVE_MAX) -> bool:
+        reply = await self._send("receive", wait_ms=wait_ms, max=min(self._concurrency + self._extra - self.unsettled, most))
         return self._take(reply.fields["messages"])
 
     def _take(self, deliveries: list[dict[str, Any]]) -> bool:
         for delivery in deliveries:
             self.unsettled += 1
-            self._deliver(delivery)
+            self._deliver(delivery, self._has_reservation)
+            self._has_reservation = False
         return bool(deliveries)
 
     async def _follow_stream(self) -> None:

@@ -10,7 +10,7 @@ from ._errors import PlimsollError
 from ._message import Message, handled
 from ._places import Places
 from ._process import now_ms
-from ._retry import Retry
+from ._retry import Retry, is_outage
 from ._running import running
 
 # So long after a refusal, jobs show their receipts with the first try.
@@ -54,6 +54,12 @@ def publishing_job(urls: frozenset[SplitResult]) -> tuple[Message, RunningJob] |
     state = vars(message.lease_lost)
     job, source = state.get("job"), state.get("source")
     return (message, job) if job and source and job.pid == os.getpid() and urls & source.transport.urls else None
+
+
+def job_outlasts(outcome: object, urls: frozenset[SplitResult]) -> bool:
+    """Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait."""
+    found = isinstance(outcome, PlimsollError) and is_outage(outcome) and publishing_job(urls)
+    return bool(found and not found[0].lease_lost.is_set() and not found[0].stopping.is_set())
 
 
 def within(message: Message | None, send: Callable[[A], Coroutine[Any, Any, T]]) -> Callable[[A], Coroutine[Any, Any, T]]:

@@ -56,6 +56,10 @@ CANCELLED = Settlement("nack")
 GIVE_BACK = Settlement("nack", {"hold_ms": 1})
 
 
+class UnknownJob(LookupError):
+    """The worker has no job with the message's name."""
+
+
 class Awaiting(NamedTuple):
     """What a plain function has left for the event loop."""
 
@@ -212,7 +216,7 @@ def failed(error: BaseException, message: Message) -> Settlement:
             return Settlement("nack", {"error": describe(error), "delay_ms": error.ms, "trace": trace_of(error)})
         if (job := vars(message.lease_lost).get("job")) and job.gives_way:
             log.warning("message %s gives way to another job, and starts again later: %s", message.id, describe(error))
-        else:
+        elif not isinstance(error, UnknownJob):
             log.warning("the handler failed on message %s", message.id, exc_info=error)
     fields = {"error": describe(error), "trace": trace_of(error)}
     if isinstance(error, concurrent.futures.BrokenExecutor) and traceback.extract_tb(error.__traceback__)[-1].name == "submit":

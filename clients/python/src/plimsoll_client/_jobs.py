@@ -7,13 +7,14 @@ import hashlib
 import inspect
 import json
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar, cast
 
 from ._arguments import Fields
 from ._consumer import Plan
+from ._cron import ScheduledJob, ScheduleOptions, message_options
 from ._errors import Reject
 from ._groups import Call, FanOut
-from ._handler import Route, check_handler
+from ._handler import Route, UnknownJob, check_handler
 from ._io import write_warning
 from ._message import Message, handled
 from ._operations import BaseClient, Operations
@@ -91,6 +92,15 @@ class Registry:
         line = write_json_line(arguments, {**options, "headers": headers})
         return line._replace(is_unique=True) if unique else line
 
+    def write_schedules(self, schedules: Mapping[str, ScheduledJob]) -> dict[str, tuple[Line, ScheduleOptions]]:
+        written = {}
+        for name, schedule in schedules.items():
+            if not isinstance(schedule.get("job"), str):
+                raise TypeError(f"schedule {name!r} needs the name of a job")
+            options = cast(ScheduleOptions, {option: value for option, value in schedule.items() if option not in ("job", "arguments")})
+            written[name] = self.write(schedule["job"], schedule.get("arguments"), message_options(options)), options
+        return written
+
     def plan(self, options: WorkerOptions) -> Plan:
         if not self._routes:
             raise ValueError(f"queue {self.queue.name!r} has no jobs; import the module that defines them first")
@@ -136,8 +146,7 @@ async def _call_async(function: Callable[..., Any], fields: Fields, message: Mes
 
 
 def _unknown(message: Message) -> None:
-    # It is retried, because a worker of a newer version may know it.
-    raise LookupError(f"this worker has no job {message.headers.get(HEADER)!r}")
+    raise UnknownJob(f"this worker has no job {message.headers.get(HEADER)!r}")
 
 
 class BaseJob:

@@ -34,6 +34,7 @@ class Lease:
     since_ms: float
     """It began then or later."""
     extend_until_ms: float = math.inf
+    has_begun: bool = False
     is_handled: bool = False
     reported: str | None = None
     on_lost: Callable[[str], None] | None = None
@@ -63,8 +64,8 @@ class Arrivals:
 
 
 class Leases:
-    def __init__(self, queue: Operations, on_failure: Callable[[BaseException], None]) -> None:
-        self._queue, self._on_failure = queue, on_failure
+    def __init__(self, queue: Operations, are_strict: bool, on_failure: Callable[[BaseException], None]) -> None:
+        self._queue, self._are_strict, self._on_failure = queue, are_strict, on_failure
         self._held: set[Lease] = set()
         self._due_ms = math.inf
         self._timer: asyncio.TimerHandle | None = None
@@ -135,16 +136,23 @@ class Leases:
                 await self._send(changed[at : at + BATCH_MAX], {}, Retry(0, now_ms()))
 
     async def _extend(self, leases: list[Lease]) -> None:
-        asked_ms, end_ms, length_ms = now_ms(), min(lease.after(1) for lease in leases), leases[0].length_ms
+        """A running job outlasts its lease while the broker is away. Only the broker can tell whether it has lost its message."""
+        asked_ms, length_ms = now_ms(), leases[0].length_ms
+        ends = (lease.after(1) for lease in leases if self._is_perishable(lease) or lease.after(1) > asked_ms)
+        end_ms = min(ends, default=asked_ms + length_ms)
         try:
             await self._send(leases, {"lease_ms": length_ms}, Retry(end_ms - asked_ms, asked_ms, pause_max_ms=length_ms / 6))
         except PlimsollError as error:
             for lease in leases:
-                if lease.after(1) <= max(end_ms, now_ms()) or not is_temporary(error):
+                if (self._is_perishable(lease) and lease.after(1) <= max(end_ms, now_ms())) or not is_temporary(error):
                     self._lose(lease, error.message)
-            return
+            # The next renewal is due at once.
+            return await asyncio.sleep(TICK_MS / 1_000)
         for lease in leases:
             lease.since_ms = asked_ms
+
+    def _is_perishable(self, lease: Lease) -> bool:
+        return self._are_strict or not lease.has_begun
 
     async def _send(self, leases: list[Lease], fields: dict[str, Any], retry: Retry) -> None:
         body = encode_request({"receipts": [lease.receipt for lease in leases], **fields})

@@ -13,7 +13,7 @@ from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher, IsFinal, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError, Postponed
-from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, needs_receipt, publishing_job, within
+from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, job_outlasts, lacks_room, needs_receipt, publishing_job, within
 from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
 from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
@@ -164,7 +164,17 @@ class Operations:
         return await self.send(Request(self.path + below, body, result_field, method, lane=lane))
 
     async def send(self, request: Request) -> dict[str, Any]:
-        return (await self.transport.send(request, Retry(self._client._timeout_ms, now_ms()))).fields
+        retry = Retry(self._client._timeout_ms, now_ms())
+        while True:
+            try:
+                return (await self.transport.send(request, retry)).fields
+            except PlimsollError as error:
+                if not self._outlasts(error):
+                    raise
+                retry.renew(now_ms() + self._client._timeout_ms, PAUSE_MAX_MS)
+
+    def _outlasts(self, outcome: object) -> bool:
+        return not self._client._has_deadline and job_outlasts(outcome, self.transport.urls)
 
     async def declare(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the queue's settings."""
@@ -183,17 +193,23 @@ class Operations:
                 current = (await self.status())["settings"]
             except PlimsollError:
                 raise conflict from None
-        return await self.ask("PUT", "", {**current, **named}, "result")
+        # Another worker that starts may change the queue meanwhile, so a needless second PUT could fail.
+        return await self.ask("PUT", "", {**current, **named}, "result") if named else {"settings": current}
 
     async def create_if_missing(self) -> dict[str, Any]:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
         return await self.declare({})
 
     async def require_unique_key(self) -> None:
+        """Adds the key to a queue that has none. It affects only unique jobs. The broker refuses to replace another key."""
         known = self._client._shared.get().unique
-        if self.name not in known and UNIQUE_PART not in (key := (await self.create_if_missing()).get("unique_key", ())):
-            advice = "it has another unique_key" if key else f"update(unique_key=[{UNIQUE_PART}]) changes that"
-            raise PlimsollError("QUEUE_EXISTS", f"queue {self.name!r} cannot keep a job unique: {advice}", 409)
+        if self.name not in known and UNIQUE_PART not in (await self.create_if_missing()).get("unique_key", ()):
+            try:
+                await self.update({"unique_key": self.settings["unique_key"]})
+            except PlimsollError as error:
+                if is_temporary(error):
+                    raise
+                raise PlimsollError("QUEUE_EXISTS", f"queue {self.name!r} cannot keep a job unique: {error.message}", 409) from error
         known.add(self.name)
 
     async def require_groups(self) -> None:
@@ -237,9 +253,10 @@ class Operations:
             if name == "webhook":
                 if name not in current:
                     warn(f"queue {self.name!r} has no webhook; update() changes that")
+            elif name == "unique_key" and value == [UNIQUE_PART] and not current[name]:
+                continue  # `require_unique_key` adds it.
             elif name not in current or encode_request({name: current[name]}) != encode_request({name: value}):
-                is_fixed = name in FIXED and (current.get(name) or value != [UNIQUE_PART])
-                advice = "only a new queue can have that" if is_fixed else "update() changes that"
+                advice = "only a new queue can have that" if name in FIXED else "update() changes that"
                 warn(f"queue {self.name!r} has {name} {current.get(name)!r}, not {value!r}; {advice}")
 
     async def update(self, settings: Mapping[str, Any]) -> None:
@@ -387,6 +404,10 @@ class Operations:
             key = self.name, is_delayed, bool(self._defaults), final_code
             begun_ms = now_ms()
             results = await self._submit(key, [lines[index].data for index in indexes], failing_since_ms, final_code)
+            while failed := [at for at, result in enumerate(results) if self._outlasts(result)]:
+                again = await self._submit(key, [lines[indexes[at]].data for at in failed], None, final_code)
+                for at, result in zip(failed, again, strict=True):
+                    results[at] = _after_unknown(result) if results[at].outcome_unknown else result
             outcomes.update(zip(indexes, results, strict=True))
             if isinstance(results[-1], PlimsollError) and is_temporary(results[-1]):
                 failing_since_ms = max(begun_ms, now_ms() - self._client._timeout_ms)

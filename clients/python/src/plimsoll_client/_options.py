@@ -90,6 +90,10 @@ class WorkerOptions(TypedDict, total=False):
     """The queue's lease by default."""
     extend_for_ms: Duration
     """The lease is extended for at most this long, so that a stuck handler loses its message; an hour by default."""
+    strict_leases: bool
+    """Whether a handler loses its lease when that runs out while the broker is unreachable. By default the handler goes on."""
+    unknown_job_wait_ms: Duration
+    """For so long after its publish, a job whose name the worker lacks waits without using attempts; a day by default."""
     timeout_ms: Duration | None
     """A handler that takes longer has failed."""
     grace_ms: Duration | None

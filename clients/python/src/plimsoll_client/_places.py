@@ -14,6 +14,8 @@ from ._process import now_ms
 
 # For so long, no job gives way to a kind that has itself given way. Otherwise two would restart each other without end.
 REMEMBERED_MS = 3_600_000
+# A message waits no longer for a place, because another worker may be idle. Short jobs free a place sooner.
+PATIENCE_MS = 1_000
 
 
 class Kind(NamedTuple):
@@ -25,13 +27,19 @@ class Kind(NamedTuple):
     """The message's, if the queue has no other name: then only another message of this name can make room in it."""
 
 
+# Stands in the line for a message that has yet to be received.
+NEXT_MESSAGE = Kind(None, None)
+
+
 class Places:
     """Those of one queue, or with child processes those of a whole worker."""
 
     turn_ms = 30_000
     """How long a job waits before it offers its place, and how long its kind then stays away. Tests shorten it."""
 
-    def __init__(self, count: int) -> None:
+    def __init__(self, count: int, count_usable: Callable[[], int] | None = None) -> None:
+        """A place is not usable while its child process starts."""
+        self._count_usable = count_usable or (lambda: count)
         self.on_change: list[Callable[[], None]] = []
         self._count, self._taken, self._is_open = count, 0, False
         self._candidates: deque[tuple[Kind, asyncio.Future[bool]]] = deque()
@@ -42,19 +50,39 @@ class Places:
         self._gave_way_ms: dict[Kind, float] = {}
         self._away_names: set[object] = set()
         self._away_until_ms = 0.0
+        self._stalled_ms = -math.inf
 
     def is_stalled(self) -> bool:
         return bool(self._offering) and len(self._waiting) >= self._count
 
-    async def take(self, kind: Kind) -> bool:
-        """False if the job is to go back unstarted, to let others pass."""
-        if self._taken < self._count and not self._candidates and not self._is_barred(kind):
+    async def take(self, kind: Kind, is_reserved: bool = False) -> bool | None:
+        """False if the job is to go back unstarted, to let others pass. None if no place has become free in time."""
+        if is_reserved:
+            if is_barred := self._is_barred(kind):
+                self.cancel_reservation()
+            return not is_barred
+        if not self._candidates and self._taken < self._count_usable() and not self._is_barred(kind):
             self._taken += 1
             return True
         answer: asyncio.Future[bool] = io_loop().create_future()
         self._candidates.append((kind, answer))
-        self._dispatch()
-        return await answer
+        self.dispatch()
+        try:
+            while not answer.done():
+                await asyncio.wait([answer], timeout=None if kind is NEXT_MESSAGE else PATIENCE_MS / 1_000)
+                # In a stall, a job is about to give way.
+                if not self.is_stalled() and now_ms() >= self._stalled_ms + PATIENCE_MS:
+                    break
+            return answer.result() if answer.done() else None
+        finally:
+            if not answer.done():
+                self._candidates.remove((kind, answer))
+                self.dispatch()
+
+    def cancel_reservation(self) -> None:
+        """Frees a place that was taken for NEXT_MESSAGE."""
+        self._taken -= 1
+        self.dispatch()
 
     def release(self, job: object, kind: Kind) -> bool:
         """Returns whether the job was asked to give way."""
@@ -73,7 +101,7 @@ class Places:
     def open(self) -> None:
         """Ends the limit."""
         self._is_open = True
-        self._dispatch()
+        self.dispatch()
 
     def note_wait(self, job: object, kind: Kind, is_waiting: bool) -> None:
         was_stalled = self.is_stalled()
@@ -97,21 +125,22 @@ class Places:
 
     def _changed(self, was_stalled: bool) -> None:
         if was_stalled != self.is_stalled():
+            self._stalled_ms = now_ms()
             for listener in self.on_change:
                 listener()
-        self._dispatch()
+        self.dispatch()
 
     def _is_barred(self, kind: Kind) -> bool:
         if kind.name in self._away_names and now_ms() < self._away_until_ms:
             return True
         if self.is_stalled():
-            return kind in self._gave_way_ms or kind in self._waiting.values()
+            return kind is NEXT_MESSAGE or kind in self._gave_way_ms or kind in self._waiting.values()
         return now_ms() < self._gave_way_ms.get(kind, -math.inf) + self.turn_ms
 
-    def _dispatch(self) -> None:
+    def dispatch(self) -> None:
         while self._candidates:
             may_begin = self._is_open or not self._is_barred(self._candidates[0][0])
-            if may_begin and self._taken >= self._count and not self._is_open:
+            if may_begin and not self._is_open and self._taken >= self._count_usable():
                 return
             self._taken += may_begin
             resolve(self._candidates.popleft()[1], may_begin)

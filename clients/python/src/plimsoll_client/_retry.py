@@ -72,6 +72,11 @@ def _rate_hint_ms(error: PlimsollError) -> float:
     return (error.retry_after_ms or 0) if error.code == "rate_limited" else 0
 
 
+def is_outage(error: PlimsollError) -> bool:
+    """Whether the broker is away, as seen directly or through a proxy."""
+    return error.code == "CONNECTION_FAILED" or error.status in (502, 503, 504)
+
+
 def is_temporary(error: PlimsollError) -> bool:
     if error.status is None:
         return error.code == "CONNECTION_FAILED"

@@ -47,7 +47,9 @@ def make_plan(queue: Operations, route: Callable[[Message], Route], options: Wor
         vars(message.lease_lost)["source"] = queue
         return with_hooks(route(message) if options.get("partial_groups") else unless_incomplete(route(message), message), client)
 
-    return Plan(queue, choose, concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms)
+    strict_leases = bool(options.get("strict_leases"))
+    unknown_ms = time_limit(options.get("unknown_job_wait_ms", 86_400_000), "unknown_job_wait_ms")
+    return Plan(queue, choose, concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms, strict_leases, unknown_ms)
 
 
 def handler_timeout(timeout: Duration | None) -> float | None:
