@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs whole applications on full disks, and through rolling restarts: tools/applab/README.md.
+# Runs whole applications on full disks, and through deploys, outages and rolling restarts: tools/applab/README.md.
 #
 #   .ci/checks/check-applications.sh PROGRAM [short|all|rolling|upgrade|rabbitmq] [ARGUMENTS OF UNITTEST]
 #
@@ -28,20 +28,20 @@ mkdir "$SCRATCH"/{tmp,node_modules}
     skip "root, loop devices and mkfs.ext4"
 
 case ${2:-short} in
-short) cases=test_full_disk.Short ;;
-all) cases=discover ;;
+short) cases=(test_full_disk.Short test_ordinary.Deploy) ;;
+all) cases=(discover) ;;
 rolling)
     { command -v haproxy >/dev/null && debian_tool nginx nginx; } || skip "HAProxy and nginx"
-    cases=rolling.Unnoticed
+    cases=(rolling.Unnoticed)
     ;;
 upgrade)
     : "${EARLIER:?must name the program of a release}"
     command -v haproxy >/dev/null || skip HAProxy
-    cases=rolling.Upgrade
+    cases=(rolling.Upgrade)
     ;;
 rabbitmq)
     rabbitmq || skip "micromamba, and conda-forge"
-    cases=compare PYTHONPATH+=:$ROOT/amqp/tests
+    cases=(compare) PYTHONPATH+=:$ROOT/amqp/tests
     ;;
 *) fail "expected short, all, rolling, upgrade or rabbitmq, not $2" ;;
 esac
@@ -60,4 +60,4 @@ cp app_node.mjs "$SCRATCH"
 # The disks' images are in memory, because beside a build a sync can take seconds. The shell stays, to reap orphans.
 # shellcheck disable=SC2016 # The inner shell expands them.
 TMPDIR=$SCRATCH/tmp isolated bash -c 'mount -t tmpfs tmpfs "$TMPDIR" && "$@"; exit' - \
-    "$VENV/bin/python" -u -W ignore -m unittest "$cases" "${@:3}" || fail "see the cases above"
+    "$VENV/bin/python" -u -W ignore -m unittest "${cases[@]}" "${@:3}" || fail "see the cases above"

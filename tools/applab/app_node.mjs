@@ -1,6 +1,7 @@
 // The jobs of app_python.py, for Plimsoll's Node client.
 
-import { appendFileSync } from 'node:fs'
+import { appendFileSync, existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Client, RetryLater } from 'plimsoll-client'
 
 /** @typedef {{ number: number, name?: string, payload?: string }} Data */
@@ -34,6 +35,16 @@ for (const [at, queue] of queues.entries()) {
     const members = ['part0', 'part1'].map((name) => ({ number, name }))
     await step.enqueueAll(members, { then: step.call({ number, name: 'part2' }) })
   })
+
+  queue.job('slow', async (/** @type {Data} */ { number }) => {
+    note('begun', number)
+    while (!existsSync(`${process.env.NOTES}.${number}`)) await sleep(100)
+    if (number % 3 === 1) await step.enqueue({ number, name: 'ended' })
+    else note('ended', number)
+  })
+
+  const refund = (/** @type {Data} */ { number }) => sleep(100).then(() => note('refunded', number))
+  if (process.env.VERSION === 'new') queue.job('refund', refund, { unique: true })
 
   queue.job('result', (/** @type {Data} */ { number }) => {
     note('returned', number)

@@ -1,6 +1,8 @@
 """The application for Plimsoll's Python client. Its web side also serves app_node.mjs."""
 
+import os
 import sys
+import time
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
@@ -48,6 +50,23 @@ def define_jobs(queue: JobQueue) -> None:
         return number
 
     @queue.job
+    def slow(number: int, payload: str) -> None:
+        note("begun", number)
+        while not os.path.exists(f"{os.environ['NOTES']}.{number}"):
+            time.sleep(0.1)
+        if number % 3 == 1:
+            step.enqueue(number, "ended")
+        else:
+            note("ended", number)
+
+    if os.environ.get("VERSION") == "new":
+
+        @queue.job(unique=True)
+        def refund(number: int, payload: str) -> None:
+            time.sleep(0.1)
+            note("refunded", number)
+
+    @queue.job
     def endless(number: int, payload: str) -> None:
         while True:
             endless.enqueue(number, payload)
@@ -69,6 +88,8 @@ def read_results() -> None:
 def prepare_web() -> None:
     for queue in job_queues.values():
         queue.declare()
+        if os.environ.get("VERSION") == "new":
+            queue.sync_schedules({"new": {"job": "refund", "arguments": {"number": -1, "payload": ""}, "cron": "0 3 29 2 *"}})
     Thread(target=read_results, daemon=True).start()
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from jobs import STEPS
+from jobs import OTHER_STEPS, STEPS
 from testkit import Program
 
 FRAMEWORKS = ("python", "node", "celery", "dramatiq")
@@ -44,8 +44,13 @@ class Application:
         self._environments = {role: shared | login() for role in self._commands}
 
     def start(self, role: str, **variables: str) -> None:
-        environment = self._environments[role] | variables
-        self.programs[role] = Program(["setsid", *self._commands[role]], environment, f"{self._scratch.name}/{role}")
+        """A role such as "new worker" is one more worker."""
+        kind = role.split()[-1]
+        environment = self._environments[kind] | variables
+        self.programs[role] = Program(["setsid", *self._commands[kind]], environment, f"{self._scratch.name}/{role}")
+
+    def end_slow_job(self, number: int) -> None:
+        Path(f"{self._notes.name}.{number}").touch()
 
     def kill(self, role: str) -> None:
         program = self.programs.pop(role)
@@ -76,14 +81,14 @@ class Application:
 
     def missing(self) -> set[Step]:
         """What is left to do of the jobs that have been accepted so far."""
-        return {(step, number) for number, kind in self.accepted().items() for step in STEPS[kind]} - self.noted()
+        return {(step, number) for number, kind in self.accepted().items() for step in (STEPS | OTHER_STEPS)[kind]} - self.noted()
 
     def forgo_results(self) -> None:
         """Of the jobs that have returned so far."""
         self._times.update({("read", number): [] for step, number in self.noted() if step == "returned"})
 
     def logs(self) -> str:
-        files = [Path(self._scratch.name, role) for role in self._commands]
+        files = [Path(self._scratch.name, role) for role in dict.fromkeys([*self._commands, *self.programs])]
         return "\n".join(log_tail(f"{self.name}'s {file.name}", file.read_text(errors="replace")) for file in files if file.exists())
 
     def close(self) -> None:

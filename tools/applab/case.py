@@ -95,10 +95,10 @@ class Case(unittest.TestCase):
     def count_accepted(self) -> str:
         return ", ".join(f"{application.name} {len(application.accepted())}" for application in self.applications)
 
-    def start_publishers(self, pause: float) -> None:
+    def start_publishers(self, pause: float, **variables: str) -> None:
         """Starts all web publishers at the same moment, and leaves them running."""
         for application in self.applications:
-            application.start("web", PAUSE=str(pause))
+            application.start("web", PAUSE=str(pause), **variables)
         for application in self.applications:
             application.programs["web"].line()
         for application in self.applications:

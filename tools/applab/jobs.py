@@ -12,6 +12,8 @@ STEPS = {
     "fan": [f"part{part}" for part in range(PARTS)],
     "result": ["returned", "read"],
 }
+# Only the cases that name these kinds have them. A slow job runs until its case ends it, and only the new version knows a refund.
+OTHER_STEPS = {"slow": ["begun", "ended"], "refund": ["refunded"]}
 
 
 def queues() -> list[str]:

@@ -1,4 +1,7 @@
-"""`web.py MODULE KIND…` stands for a web server. Once its input has ended it enqueues jobs, PAUSE seconds apart, until SIGUSR1."""
+"""`web.py MODULE KIND…` stands for a web server. Once its input has ended it enqueues jobs, PAUSE seconds apart, until SIGUSR1.
+
+COUNT limits how many it sends.
+"""
 
 import importlib
 import itertools
@@ -16,7 +19,8 @@ application = importlib.import_module(sys.argv[1])
 application.prepare_web()
 print("ready", flush=True)
 sys.stdin.read()
-for number, kind in enumerate(itertools.cycle(sys.argv[2:])):
+kinds = itertools.islice(itertools.cycle(sys.argv[2:]), int(os.environ.get("COUNT", sys.maxsize)))
+for number, kind in enumerate(kinds):
     time.sleep(float(os.environ["PAUSE"]))
     if enough.is_set():
         break
