@@ -169,6 +169,15 @@ pub enum Fault {
     /// A follower whose name a different group has. 409.
     #[error("group {0} has this name, and another size or check")]
     OtherGroup(Seq),
+    /// The same, but the follower's own job has published that group. 409.
+    #[error("group {id} has this name, and another size or check")]
+    #[non_exhaustive]
+    OwnGroup {
+        /// The group.
+        id: Seq,
+        /// All its members were stored.
+        is_complete: bool,
+    },
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -237,7 +246,8 @@ impl Fault {
             Self::KeyReused(_)
             | Self::UniqueKeyTaken
             | Self::GroupEnded(_)
-            | Self::OtherGroup(_) => FaultKind::KeyReused,
+            | Self::OtherGroup(_)
+            | Self::OwnGroup { .. } => FaultKind::KeyReused,
             Self::PayloadTooLarge { .. }
             | Self::LargerThanDisk { .. }
             | Self::LargerThanQueue { .. }

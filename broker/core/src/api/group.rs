@@ -59,6 +59,8 @@ pub(crate) struct Role {
     pub(crate) member: Option<(Seq, usize)>,
     /// How many other groups of the follower's origin may lack members.
     pub(crate) concurrent: Option<usize>,
+    /// The follower takes the place of its origin's incomplete group of that name.
+    pub(crate) replaces: bool,
 }
 
 #[derive(Deserialize)]
@@ -71,6 +73,7 @@ struct Written {
     keep: Option<bool>,
     origin: Option<String>,
     concurrent: Option<usize>,
+    replace: Option<bool>,
 }
 
 fn header<'a>(message: &'a NewMessage, name: &str) -> Option<&'a str> {
@@ -141,10 +144,9 @@ pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName, has_
     }
 }
 
-impl Definition {
-    /// With [`Role::concurrent`].
-    fn parse(text: &str, tenant: u64, deadline_ms: u64) -> Result<(Self, Option<usize>), String> {
-        let Written { name, size, check, parent, keep, origin, concurrent } =
+impl Role {
+    fn of_follower(text: &str, tenant: u64, deadline_ms: u64) -> Result<Self, String> {
+        let Written { name, size, check, parent, keep, origin, concurrent, replace } =
             serde_json::from_str(text).map_err(|why| why.to_string())?;
         if !(1..=KEY_MAX).contains(&name.len()) || size > SIZE_MAX {
             return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
@@ -158,16 +160,15 @@ impl Definition {
             (None, _) => Keep::No,
         };
         let (name, check) = (own(&name), check.unwrap_or(0));
-        Ok((Self { name, tenant, origin, size, check, keep }, concurrent))
+        let follower = Some(Definition { name, tenant, origin, size, check, keep });
+        Ok(Self { follower, member: None, concurrent, replaces: replace == Some(true) })
     }
-}
 
-impl Role {
     pub(crate) fn of(message: &NewMessage, published_ms: u64) -> Result<Self, Fault> {
         let invalid = |name, why: &str| Fault::Invalid(format!("the header {name}: {why}").into());
         let follower = header(message, FOLLOWER).map(|text| {
             let deadline_ms = published_ms.saturating_add(message.delay_ms);
-            Definition::parse(text, tenant_of(message), deadline_ms)
+            Self::of_follower(text, tenant_of(message), deadline_ms)
                 .map_err(|why| invalid(FOLLOWER, &why))
         });
         let member = header(message, MEMBER).map(|text| {
@@ -175,8 +176,8 @@ impl Role {
                 .and_then(|(id, index)| id.parse().ok().zip(index.parse().ok()))
                 .ok_or_else(|| invalid(MEMBER, "expected a group's id and an index, as in 17:0"))
         });
-        let (follower, concurrent) = follower.transpose()?.unzip();
-        Ok(Self { follower, member: member.transpose()?, concurrent: concurrent.flatten() })
+        let role = follower.transpose()?.unwrap_or_default();
+        Ok(Self { member: member.transpose()?, ..role })
     }
 
     pub(crate) const fn is_none(&self) -> bool {

@@ -170,6 +170,9 @@ fn details(fault: &Fault) -> Option<Value> {
         Fault::GroupsOff => json!({ "group": "off" }),
         Fault::GroupEnded(id) => json!({ "group": "ended", "id": id.to_string() }),
         Fault::OtherGroup(id) => json!({ "group": "other_size", "id": id.to_string() }),
+        Fault::OwnGroup { id, is_complete } => {
+            json!({ "group": "other_size", "id": id.to_string(), "complete": is_complete })
+        }
         Fault::KeyReused(seq) => json!({ "id": seq.to_string() }),
         Fault::LargerThanReady { queue, len, max } => {
             json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_ready_bytes" })

@@ -10,6 +10,7 @@ use super::tracked::{State, Tracked};
 use crate::api::{Band, Seq, Turn};
 use crate::event::{DeliveredItem, DeliveryId, Place};
 use plimsoll::Offset;
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
@@ -25,6 +26,8 @@ pub struct Waiting {
 const SIZE_BITS: u32 = 26;
 /// So an offset has 44 bits in all.
 const HIGH_BITS: u32 = 6;
+/// The time of a member whose delay has ended, and whose group holds it.
+const HELD: u64 = u64::MAX >> HIGH_BITS;
 
 impl Waiting {
     /// Of a message in its band's log.
@@ -32,12 +35,16 @@ impl Waiting {
     pub fn new(offset: Offset, due_ms: u64, bytes: u32) -> Self {
         let bytes = u64::from(bytes).min((1 << SIZE_BITS) - 1);
         let high = (offset.0 >> (64 - SIZE_BITS)) % (1 << HIGH_BITS);
-        let high = due_ms.min(u64::MAX >> HIGH_BITS) << HIGH_BITS | high;
+        let high = due_ms.min(HELD - 1) << HIGH_BITS | high;
         Self { high, place: offset.0 << SIZE_BITS | bytes }
     }
 
     const fn due_ms(self) -> u64 {
         self.high >> HIGH_BITS
+    }
+
+    const fn due_at(self, due_ms: u64) -> Self {
+        Self { high: (due_ms << HIGH_BITS) | (self.high % (1 << HIGH_BITS)), ..self }
     }
 
     const fn offset(self) -> u64 {
@@ -231,31 +238,47 @@ impl Queue {
     pub(super) fn waits_until(&self, place: Place) -> Option<u64> {
         let waiting = &self.unordered.get(&place.band)?.waiting;
         let one = waiting.iter().find(|Reverse(one)| one.offset() == place.offset.0);
-        one.map(|Reverse(one)| one.due_ms())
+        one.map(|Reverse(one)| if one.due_ms() == HELD { 0 } else { one.due_ms() })
     }
 
     /// When the next message is due that was never delivered.
     pub(super) fn next_waiting(&self) -> Option<u64> {
         let first =
             |unordered: &Unordered| unordered.waiting.peek().map(|Reverse(one)| one.due_ms());
-        self.unordered.values().filter_map(first).min()
+        self.unordered.values().filter_map(first).min().filter(|due_ms| *due_ms != HELD)
+    }
+
+    /// The delays of all held members end once more.
+    pub(super) fn end_holds(&mut self) {
+        for unordered in self.unordered.values_mut() {
+            let mut all = std::mem::take(&mut unordered.waiting).into_vec();
+            for Reverse(one) in all.iter_mut().filter(|Reverse(one)| one.due_ms() == HELD) {
+                *one = one.due_at(0);
+            }
+            unordered.waiting = all.into();
+        }
     }
 
     /// Notes at most `max` messages as due whose time has come, and says how many.
     pub(super) fn end_waits(&mut self, now_ms: u64, max: usize) -> usize {
-        let mut ended = 0;
+        let (mut ended, incomplete) = (0, OnceCell::new());
         for (band, unordered) in &mut self.unordered {
             while ended < max
                 && let Some(Reverse(one)) = unordered.waiting.peek().copied()
-                && one.due_ms() <= now_ms
+                && one.due_ms() <= now_ms.min(HELD - 1)
             {
                 unordered.waiting.pop();
+                ended += 1;
+                let place = Place { band: *band, offset: Offset(one.offset()) };
+                if self.groups.as_mut().is_some_and(|groups| groups.hold(place, &incomplete)) {
+                    unordered.waiting.push(Reverse(one.due_at(HELD)));
+                    continue;
+                }
                 unordered.waiting_bytes -= one.bytes();
                 unordered.due.push_back(one.offset());
                 if let Some(changes) = &mut self.index.changes {
-                    changes.due.push(Place { band: *band, offset: Offset(one.offset()) });
+                    changes.due.push(place);
                 }
-                ended += 1;
             }
             // Memory of many that waited is given back as they go.
             let len = unordered.waiting.len();

@@ -326,10 +326,11 @@ impl Publishes {
                 (one.band().turn(), one.size(), unique.replaced(shard, job.queue, one))
             }));
         }
-        let passes =
-            fit == 0 && groups::may_pass(shard, job.queue, &capacity, &job.messages[picks[0].0]);
+        if groups::are_on(shard, job.queue) {
+            (fit, stop) = groups::fit(shard, (job, picks), &capacity, (fit, stop));
+        }
         // The next turn meets the limit at once, and refuses the rest.
-        picks.truncate(if passes { 1 } else { fit });
+        picks.truncate(fit);
         stop
     }
 

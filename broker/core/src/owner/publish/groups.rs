@@ -2,15 +2,15 @@
 //!
 //! If a crash comes before they have joined, the read of the queue's unique keys finds them.
 
-use super::capacity::Capacity;
+use super::capacity::{Capacity, MARGIN};
 use super::job::{Chunk, Job, Part};
 use super::{Publishes, Sink, Stop, full_fault};
 use crate::api::group::{COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, is_role, tenant_of};
-use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, QueueSettings, Seq};
+use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Amount, Loaded, Mode, Runtime, Shard, Wanted, wanted};
-use crate::state::groups::{Awaited, Claims, Joiner, Room, Verdict};
+use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
+use crate::state::groups::{Claims, Joiner, Room, Verdict};
 use crate::throttle::key_of;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,10 +93,9 @@ impl Gathered {
                 return Verdict::Refuse(Fault::GroupsOff);
             }
             let tenancy = &shard.shared.registry.tenancy;
-            let room = |awaited| shard.state.room_for_groups(tenancy, queue, tenant, awaited);
-            let may_pass =
-                || state.awaited(&role).is_some_and(|of| room(Some(of)).take(new.size).is_ok());
-            match self.room.entry(tenant).or_insert_with(|| room(None)).take(new.size) {
+            let room = |nesting| shard.state.room_for_groups(tenancy, queue, tenant, nesting);
+            let may_pass = || room(state.nesting(&role)).take(new.size).is_ok();
+            match self.room.entry(tenant).or_insert_with(|| room(0)).take(new.size) {
                 Ok(()) => self.has_follower = true,
                 // The next append counts again.
                 Err(_) if self.has_follower => return Verdict::Claimed,
@@ -116,58 +115,79 @@ pub(super) fn are_on(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
     shard.queues.get(&queue).is_some_and(|of| of.has_groups)
 }
 
-/// Waiting followers and postponed parents can fill any limit on what is stored, and only more messages let them leave. If this is
-/// such a message, gives [`Awaited::margin`].
-#[cold]
-pub(super) fn margin(
-    shard: &Shard<impl Sink>,
-    queue: QueueId,
-    message: &NewMessage,
-) -> Option<u64> {
-    let state = shard.state.queue(queue).filter(|_| are_on(shard, queue))?;
-    Some(state.awaited(&Role::of(message, 0).ok()?)?.margin(message.size()))
+fn role(message: &NewMessage) -> Role {
+    Role::of(message, 0).unwrap_or_default()
 }
 
-/// Whether it may exceed its queue's limits. Those on ready messages hold, because consumers make room there.
-#[cold]
-pub(super) fn may_pass(
-    shard: &Shard<impl Sink>,
-    queue: QueueId,
-    capacity: &Capacity<'_>,
-    message: &NewMessage,
-) -> bool {
-    let (Some(margin), size) = (margin(shard, queue, message), message.size()) else {
-        return false;
-    };
-    let max_bytes = match capacity.settings.max_bytes {
-        0 => 0,
-        max => max.saturating_add(margin + size),
-    };
-    let settings =
-        QueueSettings { max_messages: 0, max_delayed: 0, max_bytes, ..capacity.settings.clone() };
-    let (fit, _) =
-        Capacity { settings: &settings, ..*capacity }.fits(message.band().turn(), [size]);
-    fit > 0 && size <= capacity.largest() && !capacity.stuck
+/// Whether a message passes its queue's limits: see `Queue::is_admitted`.
+fn is_admitted(shard: &Shard<impl Sink>, job: &Job, message: &NewMessage) -> bool {
+    let role = role(message);
+    job.passes_depth && !role.is_none()
+        || shard.state.queue(job.queue).is_some_and(|state| state.is_admitted(&role))
 }
 
-/// The most that may have passed the limits of a queue that drops its oldest. Only an ordinary publish drops messages for that:
-/// they would be the parents and members themselves.
+/// Corrects how many picks fit into the queue. A new group needs room for a ready message, and then all its members pass.
 #[cold]
-pub(super) fn passed(
+pub(super) fn fit(
+    shard: &Shard<impl Sink>,
+    (job, picks): (&Job, &[(usize, u64)]),
+    capacity: &Capacity<'_>,
+    (fit, stop): (usize, Option<Stop>),
+) -> (usize, Option<Stop>) {
+    let messages = picks.iter().map(|(index, _)| &job.messages[*index]);
+    let is_new_group = |message: &NewMessage| {
+        role(message).follower.is_some_and(|group| group.size > 0)
+            && !is_admitted(shard, job, message)
+    };
+    if let (0, full) = capacity.fits(Turn::Arrival, [0])
+        && let Some(at) = messages.clone().take(fit).position(is_new_group)
+    {
+        return (at, full);
+    } else if fit >= picks.len() || capacity.stuck {
+        return (fit, stop);
+    }
+    let passes = |message: &&NewMessage| {
+        message.size() <= capacity.largest() && is_admitted(shard, job, message)
+    };
+    (fit.max(messages.take_while(passes).count()), stop)
+}
+
+/// How many picks may exceed `broker.prefix_bytes`, which is exceeded by `excess` already. Jobs and followers can fill that limit, and
+/// only members let them leave. So followers get less of the margin.
+#[cold]
+pub(super) fn pass_prefix(
+    shard: &Shard<impl Sink>,
+    (job, picks): (&Job, &[(usize, u64)]),
+    mut excess: u64,
+) -> usize {
+    let Some(state) = shard.state.queue(job.queue).filter(|_| are_on(shard, job.queue)) else {
+        return 0;
+    };
+    let passes = |message: &&NewMessage| {
+        let (before, role) = (excess, role(message));
+        excess += message.size();
+        let fits = match role.follower {
+            Some(_) => excess < MARGIN.bytes / 4 * (state.nesting(&role) as u64 + 1),
+            None => before < MARGIN.bytes,
+        };
+        fits && is_admitted(shard, job, message)
+    };
+    picks.iter().map(|(index, _)| &job.messages[*index]).take_while(passes).count()
+}
+
+/// While a group is open, only an ordinary publish makes a queue drop its oldest: those would be the jobs and members themselves.
+#[cold]
+pub(super) fn drops_nothing(
     shard: &Shard<impl Sink>,
     queue: QueueId,
-    capacity: &Capacity<'_>,
     coming: Option<&Chunk>,
-) -> Option<Amount> {
+) -> bool {
     let has_passed = |chunk: &Chunk| {
         let mut all = chunk.parts.iter().flat_map(|part| part.placed(&chunk.job.messages));
-        chunk.amount().messages == 1
-            && !capacity.can_hold(chunk.amount())
-            && all.all(|of| of.2.headers.iter().any(is_role))
+        all.all(|(.., message)| is_admitted(shard, &chunk.job, message))
     };
-    let open = shard.state.queue(queue)?.open_groups() as u64;
-    let bytes = capacity.settings.max_bytes.saturating_add(Awaited::Member.margin(0));
-    (open > 0 && coming.is_none_or(has_passed)).then_some(Amount { messages: 2 * open, bytes })
+    shard.state.queue(queue).is_some_and(|state| state.open_groups() > 0)
+        && coming.is_none_or(has_passed)
 }
 
 pub(super) fn joiner(
@@ -208,7 +228,8 @@ pub(super) fn join(
     mut all: Vec<Joiner>,
 ) -> Vec<Joiner> {
     let Some(state) = shard.state.queue(queue) else { return Vec::new() };
-    for change in Vec::from_iter(all.iter().filter_map(|of| state.plan_follower(of))) {
+    let changes = all.iter().flat_map(|one| [state.plan_replacing(one), state.plan_follower(one)]);
+    for change in Vec::from_iter(changes.flatten()) {
         shard.change_groups(queue, &change);
     }
     for change in shard.state.queue(queue).map(|of| of.plan_members(&mut all)).unwrap_or_default() {
@@ -241,9 +262,16 @@ impl Publishes {
     }
 }
 
-/// Makes the followers of complete groups ready, and says whether there were any.
+/// Makes the members and followers ready that wait no longer, and says whether there were any.
 pub(super) fn release(shard: &mut Shard<impl Sink>, queue: QueueId) -> bool {
-    let has_any = shard.state.queue_mut(queue).is_some_and(|mut of| of.release_followers());
+    let Some(mut state) = shard.state.queue_mut(queue) else { return false };
+    let (has_followers, mended) = state.release_followers();
+    let (redrives, _) = state.plan_redrive(queue, Some(&mended), |_| true);
+    let has_any = state.release_members() || has_followers || !redrives.is_empty();
+    drop(state);
+    for event in redrives {
+        shard.event(event, None);
+    }
     if has_any {
         shard.touch(queue);
     }

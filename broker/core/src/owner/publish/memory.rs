@@ -1,8 +1,8 @@
 //! Publishes that take memory while they wait in their queue. A plain backlog takes none.
 
+use super::Sink;
 use super::job::Job;
 use super::prefix_bytes::is_moving;
-use super::{Sink, groups};
 use crate::api::group::{Role, is_role};
 use crate::api::{Fault, NewMessage, QueueId};
 use crate::owner::shard::Shard;
@@ -33,7 +33,7 @@ fn bytes(shard: &Shard<impl Sink>, queue: QueueId, message: &NewMessage) -> u64 
         _ => state.memory_for(message),
     };
     // A dead letter frees its source's memory, and a group that others wait for lets those finish.
-    let frees = || is_moving(message) || groups::margin(shard, queue, message).is_some();
+    let frees = || is_moving(message) || role.is_some_and(|role| state.nesting(&role) > 0);
     if bytes == 0 || frees() { 0 } else { bytes }
 }
 

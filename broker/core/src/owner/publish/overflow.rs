@@ -150,8 +150,8 @@ impl Publishes {
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
             let mut stuck = drops && !may_exceed && first.is_some_and(stays);
             let (mut over, ready) = (capacity.over(coming), capacity.counts.ready);
-            if has_groups && let Some(passed) = groups::passed(shard, queue, &capacity, first) {
-                (stuck, over) = (false, over.less(passed));
+            if has_groups && !over.is_nothing() && groups::drops_nothing(shard, queue, first) {
+                (stuck, over) = (false, Amount::default());
             }
             let too_many = if drops_ready {
                 capacity.over_ready(Amount::default())

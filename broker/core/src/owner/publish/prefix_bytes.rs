@@ -28,7 +28,7 @@ impl Publishes {
         (there >= max.saturating_add(margin)).then_some((there, max))
     }
 
-    /// Leaves only the first pick if a group waits for that.
+    /// Leaves the picks of groups that may exceed the bound.
     pub(super) fn stop_by_prefix(
         &self,
         shard: &Shard<impl Sink>,
@@ -37,10 +37,8 @@ impl Publishes {
     ) -> Option<Stop> {
         let margin = if job.may_exceed { MARGIN.bytes } else { 0 };
         let (there, max) = self.full_prefix(shard, job.queue, margin)?;
-        if groups::margin(shard, job.queue, &job.messages[picks[0].0])
-            .is_some_and(|of| there - max < of)
-        {
-            picks.truncate(1);
+        if let count @ 1.. = groups::pass_prefix(shard, (job, picks), there - max) {
+            picks.truncate(count);
             return None;
         }
         (!job.messages.iter().all(is_moving)).then_some(Stop::Full {

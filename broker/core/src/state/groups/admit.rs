@@ -3,7 +3,8 @@
 use super::{Change, Group, Groups, Mark, is_kept, shared_name};
 use crate::api::group::{Definition, Keep, Name, Role};
 use crate::api::{Fault, Seq};
-use crate::state::Queue;
+use crate::event::Place;
+use crate::state::{Phase, Queue};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The id in the answer to a repeat whose first message is not known any more.
@@ -18,28 +19,6 @@ pub(crate) enum Verdict {
     Claimed,
     /// Its group has ended or was shared, by an event that is not durable yet.
     Ending,
-}
-
-/// A message without which a group or a parent gets no further. Each kind may exceed a limit by one step more than the kind before,
-/// so that it has room when those that wait for it have used up theirs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Awaited {
-    /// A parent's only open follower.
-    Follower,
-    /// The same, and that parent is in a group.
-    NestedFollower,
-    /// A group's only unfinished member, which is a follower too.
-    MemberFollower,
-    /// The same, but it waits for nothing.
-    Member,
-}
-
-impl Awaited {
-    /// By how many bytes a limit may be exceeded before a message of this size.
-    pub(crate) const fn margin(self, size: u64) -> u64 {
-        let steps = (self as u64 + 1) << 20;
-        if matches!(self, Self::Member) { steps } else { steps.saturating_sub(size) }
-    }
 }
 
 /// Followers and members that are being stored.
@@ -82,13 +61,6 @@ impl Groups {
         all.into_iter().flatten().filter(move |(_, old)| job(&old.of) == job(new))
     }
 
-    /// The groups that may have taken its name. One that has ended keeps it only from its own origin: another job brings new work.
-    fn same_name(&self, new: &Definition) -> impl Iterator<Item = (&Seq, &Group)> {
-        let own = self.siblings(new).filter(|(_, old)| old.of.name == new.name);
-        let latest = self.names.get(&new.name).and_then(|id| self.all.get_key_value(id));
-        own.chain(latest.filter(|(_, old)| old.is_open || old.of.origin == 0))
-    }
-
     /// A parent whose names change would store its members again in each try.
     fn has_begun(&self, new: &Definition) -> bool {
         let is_renamed = |old: &Group| {
@@ -114,11 +86,28 @@ impl Groups {
 
     /// The group that a follower repeats or conflicts with, and the definition that keeps its name.
     fn holder(&self, new: &Definition, queue: &Queue, wall_ms: u64) -> Option<(Seq, Definition)> {
+        let keeps_name = |(_, old): &(&Seq, &Group)| old.keeps_name(queue, wall_ms);
+        let defined = |(id, old): (&Seq, &Group)| (*id, old.of);
         let shared = self.shared.get(&shared_name(new)).filter(|of| is_kept(&of.1, queue, wall_ms));
-        shared.copied().or_else(|| {
-            let (id, old) = self.same_name(new).find(|of| of.1.keeps_name(queue, wall_ms))?;
-            Some((*id, old.of))
+        let own = self.siblings(new).filter(|(_, old)| old.of.name == new.name).filter(keeps_name);
+        // The earlier ones were replaced.
+        own.map(defined).chain(shared.copied()).max_by_key(|(id, _)| *id).or_else(|| {
+            let latest = self.all.get_key_value(self.names.get(&new.name)?).filter(keeps_name);
+            // A group that has ended keeps its name only from its own origin: another job brings new work.
+            latest.filter(|(_, old)| old.is_open || old.of.origin == 0).map(defined)
         })
+    }
+
+    /// For a follower whose own job has given this name to a group with other members.
+    fn retry_verdict(&self, id: Seq, role: &Role) -> Verdict {
+        let is_complete = !self.incomplete_trees().contains(&id);
+        let is_open = self.all.get(&id).is_some_and(|group| group.is_open);
+        match (is_complete, is_open) {
+            // It was cancelled, or its deadline has passed.
+            (false, false) => Verdict::Refuse(Fault::OtherGroup(id)),
+            (false, true) if role.replaces => Verdict::Store,
+            _ => Verdict::Refuse(Fault::OwnGroup { id, is_complete }),
+        }
     }
 }
 
@@ -142,8 +131,14 @@ impl Queue {
         }
         let as_member = role.member.map(|(id, index)| self.member_verdict(id, index, tenant));
         let named = role.follower.and_then(|new| {
-            let (id, old) = self.groups.as_ref()?.holder(&new, self, wall_ms)?;
-            Some((id, (old.size, old.check) == (new.size, new.check)))
+            let groups = self.groups.as_ref()?;
+            let (id, old) = groups.holder(&new, self, wall_ms)?;
+            let is_retry = new.origin != 0 && new.origin == old.origin && role.member.is_none();
+            Some(match (old.size, old.check) == (new.size, new.check) {
+                true => Verdict::Repeat(id),
+                false if is_retry => groups.retry_verdict(id, role),
+                false => Verdict::Refuse(Fault::OtherGroup(id)),
+            })
         });
         let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
         let leaves = |(new, concurrent)| {
@@ -159,12 +154,11 @@ impl Queue {
                 invalid(why.to_owned())
             }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
-            (Some((id, false)), _) => Verdict::Refuse(Fault::OtherGroup(id)),
             // As a repeat, it would leave its index open.
-            (Some((id, _)), Some(Verdict::Store)) => {
+            (Some(Verdict::Repeat(id)), Some(Verdict::Store)) => {
                 invalid(format!("group {id} has this name, and is not this member"))
             }
-            (Some((id, _)), _) => Verdict::Repeat(id),
+            (Some(verdict), _) => verdict,
         }
     }
 
@@ -175,29 +169,27 @@ impl Queue {
         (old.origin != new.origin).then_some(Change::Shared(id, new))
     }
 
-    pub(crate) fn awaited(&self, role: &Role) -> Option<Awaited> {
-        let groups = self.groups.as_ref();
-        match (role.member, role.follower.map(|of| of.keep)) {
-            (Some((id, _)), keep) => {
-                let is_only =
-                    self.group(id)?.count(Mark::Stored) == 0 && !groups?.claims.has_members_of(id);
-                is_only.then_some(keep.map_or(Awaited::Member, |_| Awaited::MemberFollower))
-            }
-            (None, Some(keep @ Keep::Parent(seq))) => {
-                let place = self.find(seq).filter(|_| !self.is_waiting_follower(seq))?;
-                let is_only = groups.is_none_or(|of| {
-                    of.all.values().all(|one| !one.is_open || one.of.keep != keep)
-                        && of.claims.followers.values().all(|one| one.keep != keep)
-                });
-                let is_nested =
-                    self.is_follower(seq) || groups.is_some_and(|of| of.member_at(place).is_some());
-                is_only.then_some(if is_nested {
-                    Awaited::NestedFollower
-                } else {
-                    Awaited::Follower
-                })
-            }
-            _ => None,
+    /// Where the running job of this queue is that publishes a follower.
+    fn running_parent(&self, role: &Role) -> Option<(Seq, Place)> {
+        let Keep::Parent(seq) = role.follower?.keep else { return None };
+        Some((seq, self.find(seq).filter(|place| self.phase(*place) == Phase::InFlight)?))
+    }
+
+    /// Whether the queue's limits do not apply. A group is admitted whole, and a job cannot wait for room that only jobs make.
+    pub(crate) fn is_admitted(&self, role: &Role) -> bool {
+        role.member.is_some() || self.running_parent(role).is_some()
+    }
+
+    /// 2 for a follower that is a member, 1 if its parent is in a group, and otherwise 0. Open groups wait for the first two kinds, so
+    /// each kind has more room than the next.
+    pub(crate) fn nesting(&self, role: &Role) -> usize {
+        let is_in_group = |(seq, place)| {
+            self.is_follower(seq)
+                || self.groups.as_ref().is_some_and(|groups| groups.member_at(place).is_some())
+        };
+        match role.member {
+            Some(_) => 2,
+            None => self.running_parent(role).is_some_and(is_in_group).into(),
         }
     }
 

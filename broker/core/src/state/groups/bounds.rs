@@ -1,6 +1,6 @@
 //! How many groups a shard takes, and how much it remembers of those that have ended.
 
-use super::{Awaited, Follower, Group, Groups, is_kept};
+use super::{Follower, Group, Groups, is_kept};
 use crate::api::group::{DEADLINE_MS, Definition, Keep};
 use crate::api::{QueueId, Seq};
 use crate::share::{self, Sharer, Tenancy};
@@ -118,9 +118,9 @@ impl Shard {
         tenancy: &Tenancy,
         queue: QueueId,
         tenant: u64,
-        awaited: Option<Awaited>,
+        nesting: usize,
     ) -> Room {
-        let bounds = BOUNDS.map(|(_, max)| max + max / 10 * awaited.map_or(0, |of| of as usize));
+        let bounds = BOUNDS.map(|(_, max)| max + max / 10 * nesting);
         let add = |sum: [usize; 2], of: &Definition| [sum[0] + 1, sum[1] + of.size];
         let all = self.groups().fold([0; 2], |sum, (_, of)| {
             of.claims.followers.values().fold([0, 1].map(|at| sum[at] + of.sums.open[at]), add)

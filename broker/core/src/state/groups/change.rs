@@ -26,7 +26,7 @@ pub(crate) enum Change {
     Members(Vec<(Place, Run)>),
     /// From this index on, four in a byte.
     Marks(Seq, usize, Vec<u8>),
-    /// Its parent was cancelled, and its follower has yet to go.
+    /// It was replaced, or its parent was cancelled, and its follower has yet to go.
     Orphan(Seq),
     /// Another job has published its follower too, with this definition.
     Shared(Seq, Definition),
@@ -200,7 +200,15 @@ impl Groups {
                     self.put(
                         queue,
                         id,
-                        Group { of, follower, is_open: false, marks, counts, runs },
+                        Group {
+                            of,
+                            follower,
+                            is_open: false,
+                            is_mended: false,
+                            marks,
+                            counts,
+                            runs,
+                        },
                     );
                 }
             },
@@ -276,6 +284,13 @@ impl Queue {
 
     pub(super) fn group(&self, id: Seq) -> Option<&Group> {
         self.groups.as_ref()?.all.get(&id)
+    }
+
+    /// Cancels the group that a new follower replaces. That waits until the follower is stored, or a crash could leave neither.
+    pub(crate) fn plan_replacing(&self, Joiner { item, role }: &Joiner) -> Option<Change> {
+        let new = role.follower.filter(|_| role.replaces)?;
+        let old = *self.groups.as_ref()?.names.get(&new.name)?;
+        (old < item.id.seq && self.group(old)?.is_open).then_some(Change::Orphan(old))
     }
 
     /// What is not known yet of a follower.

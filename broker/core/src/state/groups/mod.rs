@@ -5,9 +5,10 @@
 mod admit;
 mod bounds;
 mod change;
+mod hold;
 mod show;
 
-pub(crate) use admit::{Awaited, Claims, Verdict};
+pub(crate) use admit::{Claims, Verdict};
 pub(crate) use bounds::Room;
 pub(crate) use change::{Change, Joiner, KIND};
 
@@ -60,6 +61,8 @@ struct Group {
     follower: Follower,
     /// Its follower is neither finished nor dead.
     is_open: bool,
+    /// Its last member was acknowledged while its follower was dead, or in flight with earlier counts.
+    is_mended: bool,
     marks: Vec<Mark>,
     /// How many have each mark.
     counts: [usize; 4],
@@ -119,8 +122,10 @@ pub(super) struct Groups {
     /// Their followers may be due.
     complete: BTreeSet<Seq>,
     cancelled: BTreeSet<Seq>,
-    /// Followers that are to be cancelled, as their parents were.
+    /// Followers that are to be cancelled, because their parents were, or because they are replaced.
     orphans: BTreeSet<Seq>,
+    /// Outermost groups with members that are held past their delays.
+    holding: BTreeSet<Seq>,
     /// No message has left without an event since all were last looked at.
     pub(super) is_checked: bool,
     /// Ends of groups and shared names that a crash may undo, until so many events are durable.
@@ -200,8 +205,8 @@ impl Groups {
         self.complete.extend((group.undone() == 0).then_some(id));
     }
 
-    /// Gives the member at this place a mark, if there is one.
-    fn mark(&mut self, place: Place, mark: Mark) -> Option<()> {
+    /// Gives the member at this place a mark, if there is one, and returns its group.
+    fn mark(&mut self, place: Place, mark: Mark) -> Option<Seq> {
         let (first, run, index) = self.member_at(place)?;
         let group = self.all.get(&run.group)?;
         // A redrive does not reopen a complete group: its follower may be running.
@@ -216,7 +221,7 @@ impl Groups {
             group.runs.remove(&first);
             self.runs.remove(&first);
         }
-        Some(())
+        Some(run.group)
     }
 
     fn fail_where(&mut self, has_failed: impl Fn(Place) -> bool) {
@@ -319,7 +324,16 @@ impl Groups {
                 _ => (queue.phase(id.place) == Phase::Over) == (mark == Mark::Failed),
             };
             if has_happened {
-                self.mark(id.place, mark);
+                if let Some(group) = self.mark(id.place, mark).and_then(|id| self.all.get_mut(&id))
+                {
+                    let has_counts =
+                        |place| matches!(queue.phase(place), Phase::InFlight | Phase::Over);
+                    group.is_mended = group.count(Mark::Acked) == group.of.size
+                        && group.place().is_some_and(has_counts);
+                }
+                if let (Mark::Stored, Some(own)) = (mark, self.all.get_mut(&id.seq)) {
+                    own.is_mended = false;
+                }
                 self.check_follower(queue, id.seq, if_finished);
                 if mark == Mark::Failed && id.attempt > 0 && queue.is_finished(id.place) {
                     gone.insert(id.seq);
@@ -426,9 +440,10 @@ impl Queue {
         self.tracked.get(&place).map_or_else(|| !self.was_taken(place), is_delayed)
     }
 
-    /// Makes the followers of complete groups ready, and says whether there were any. In memory only, as at the end of any delay. All
-    /// stored messages must have joined their groups.
-    pub(crate) fn release_followers(&mut self) -> bool {
+    /// Makes the followers of finished groups ready, and says whether there were any. In memory only, as at the end of any delay. All
+    /// stored messages must have joined their groups. Also returns the dead followers that are to be redriven.
+    pub(crate) fn release_followers(&mut self) -> (bool, BTreeSet<Seq>) {
+        let mut mended = BTreeSet::new();
         let complete = self.with_groups(|groups, queue| {
             if !std::mem::replace(&mut groups.is_checked, true) {
                 groups.end_where(queue, |of| of == Follower::Unplaced);
@@ -439,7 +454,9 @@ impl Queue {
             }
             let ids = std::mem::take(&mut groups.complete).into_iter();
             Vec::from_iter(ids.filter_map(|id| {
-                Some((id, groups.all.get(&id).filter(|of| of.undone() == 0)?.follower))
+                let group = groups.all.get(&id).filter(|group| group.undone() == 0)?;
+                mended.extend((group.is_mended && !group.is_open).then_some(id));
+                Some((id, group.follower))
             }))
         });
         let mut has_any = false;
@@ -457,6 +474,6 @@ impl Queue {
         if has_any {
             self.tidy_due();
         }
-        has_any
+        (has_any, mended)
     }
 }

@@ -1,5 +1,8 @@
 //! Groups: followers and their members.
 
+mod retries;
+mod room;
+
 use crate::backup::{restore, save, serve};
 use broker_tests::common::{self, message, name};
 use broker_tests::scene::{DAY, Scene, texts};
@@ -60,6 +63,8 @@ async fn send(scene: &Scene, messages: impl Into<Vec<NewMessage>>) -> String {
         Ok(of) if of.duplicate => format!("={}", of.seq),
         Ok(_) => "new".to_owned(),
         Err(Fault::Full(full)) => full.limit.to_owned(),
+        Err(Fault::OwnGroup { id, is_complete: true, .. }) => format!("complete {id}"),
+        Err(Fault::OwnGroup { id, .. }) => format!("incomplete {id}"),
         Err(fault) => format!("{fault:?}").split('(').next().unwrap().to_owned(),
     });
     Vec::from_iter(said).join(" ")
@@ -90,8 +95,8 @@ async fn a_fan_out_larger_than_its_queue_stores_each_member_once_through_crashes
         send(&scene, [follower("f", 3), follower("f", 3), follower("f", 4)]).await,
         "new =1 OtherGroup"
     );
-    assert_eq!(send(&scene, members(1, 3)).await, "new new max_messages");
-    assert_eq!(send(&scene, members(1, 3)).await, "=0 =0 max_messages");
+    assert_eq!(send(&scene, members(1, 2)).await, "new new");
+    assert_eq!(send(&scene, [member(1, 0), message("plain")]).await, "=0 max_messages");
     let got = scene.take(9).await;
     assert!(got.iter().all(|of| of.message.content.headers.is_empty()));
     scene.crash().await;
@@ -115,6 +120,7 @@ async fn every_other_end_counts_as_failed_and_a_dead_letter_is_no_member() {
     let scene = with_groups(settings).await;
     send(&scene, [follower("f", 5)]).await;
     send(&scene, members(1, 4)).await;
+    send(&scene, [NewMessage { delay_ms: 60_000, ..message("drops the first") }]).await;
     send(&scene, [NewMessage { ttl_ms: Some(5), ..member(1, 4) }]).await;
     scene.broker.cancel(&scene.queue, Seq(3)).await.unwrap();
     work(&scene, Verb::Reject, 1).await;
@@ -343,25 +349,6 @@ async fn a_snapshot_has_all_that_the_events_say_of_a_group() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_is_full_of_parents_takes_one_member_at_a_time() {
-    let scene = with_groups(json!({ "max_messages": 1 })).await;
-    scene.publish("parent").await;
-    scene.take(1).await;
-    let child = |name| {
-        let group = json!({ "name": name, "size": 2, "check": 7, "parent": "1" });
-        with(message(name), "plimsoll-group", group)
-    };
-    assert_eq!(send(&scene, [child("a"), self::child(1, "b", 2)]).await, "new max_messages");
-    assert_eq!(send(&scene, members(2, 2)).await, "new max_messages");
-    assert_eq!(send(&scene, [child("renamed"), follower("f", 1)]).await, "Invalid max_messages");
-    work(&scene, Verb::Ack, 1).await;
-    assert_eq!(send(&scene, members(2, 2)).await, "=0 new");
-    work(&scene, Verb::Ack, 1).await;
-    work(&scene, Verb::Ack, 1).await;
-    assert_eq!(send(&scene, [child("renamed")]).await, "Invalid");
-}
-
 fn child(parent: u64, name: &str, size: usize) -> NewMessage {
     let group = json!({ "name": name, "size": size, "parent": parent.to_string() });
     with(message(name), "plimsoll-group", group)
@@ -371,74 +358,10 @@ fn inner(outer: u64, size: usize) -> NewMessage {
     with(follower(&format!("in{outer}"), size), "plimsoll-member", format!("{outer}:0"))
 }
 
-fn sized(bytes: usize, message: NewMessage) -> NewMessage {
-    NewMessage { payload: vec![b'x'; bytes].into(), ..message }
-}
-
 async fn next(scene: &Scene) -> Vec<Delivered> {
     let has_one = async || !scene.broker.peek(&scene.queue, 1).await.unwrap().is_empty();
     scene.until(Duration::from_millis(100), has_one).await;
     scene.take(1).await
-}
-
-/// The parent alone fills the limit.
-async fn a_tree_gets_through(mut scene: Scene, limit: &str) {
-    send(&scene, [sized(1_000, message(""))]).await;
-    work(&scene, Verb::NackAfter(DAY), 1).await;
-    let one = format!("new {limit}");
-    assert_eq!(send(&scene, [child(1, "top", 1), child(1, "other", 1)]).await, one);
-    assert_eq!(send(&scene, [inner(2, 2)]).await, "new");
-    assert_eq!(send(&scene, members(3, 2)).await, one);
-    scene.crash().await;
-    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
-    scene.pass(DAY * 2).await;
-    assert_eq!(scene.take(9).await.len(), 1);
-    assert_eq!(send(&scene, [member(3, 1), message("plain")]).await, one);
-    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1");
-    assert_eq!(counts(&work(&scene, Verb::Ack, 9).await), [2, 0, 0]);
-    assert_eq!(counts(&scene.take(9).await), [1, 0, 0]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_limit_of_a_queue_keeps_a_group_from_its_members() {
-    for overflow in ["drop_oldest", "reject"] {
-        for (limit, max) in [("max_messages", 1), ("max_bytes", 1_000)] {
-            let scene = with_groups(json!({ limit: max, "overflow": overflow })).await;
-            a_tree_gets_through(scene, limit).await;
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nor_does_the_limit_of_a_prefix() {
-    let mut scene = with_groups(json!({})).await;
-    scene.extra.prefix_bytes.insert("jobs".to_owned(), 1_000);
-    scene.crash().await;
-    a_tree_gets_through(scene, "broker.prefix_bytes").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn followers_exceed_a_limit_only_so_far_and_leave_room_for_members() {
-    let scene = with_groups(json!({ "max_bytes": 30_000 })).await;
-    let mut said = send(&scene, [follower("top", 1)]).await;
-    let mut id = 0;
-    while said == "new" && id < 200 {
-        id += 1;
-        said = send(&scene, [sized(29_000, inner(id, 1))]).await;
-    }
-    assert_eq!((id, &*said), (110, "max_bytes"));
-    assert_eq!(send(&scene, [sized(30_001, member(id, 0))]).await.get(..6), Some("Larger"));
-    assert_eq!(send(&scene, [sized(29_000, member(id, 0))]).await, "new");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_shard_takes_the_groups_that_its_groups_wait_for() {
-    let scene = with_groups(json!({})).await;
-    scene.publish_all((0..10).map(|nth| follower(&nth.to_string(), 100_000)).collect()).await;
-    send(&scene, [member(1, 0), message("parent")]).await;
-    scene.take(2).await;
-    let all = [child(12, "a", 1), child(11, "b", 100_000), inner(2, 100_000), inner(3, 1)];
-    assert_eq!(send(&scene, all).await, "group_members new new group_members");
 }
 
 #[tokio::test(flavor = "multi_thread")]
