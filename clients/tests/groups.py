@@ -9,11 +9,13 @@ import json
 import multiprocessing
 import os
 import sys
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 
 from driver import IS_ASYNC, blocking, done, drive, emit, outcome
 from plimsoll_client import AsyncClient, Client, Reject, RetryLater, current_message
+from plimsoll_client._places import Places
 
+Places.turn_ms = int(os.environ.get("TURN_MS", Places.turn_ms))
 client = (AsyncClient if IS_ASYNC else Client)()
 jobs, others = client.job_queue(os.environ["QUEUE"]), client.job_queue(os.environ["QUEUE"] + " 2")
 
@@ -66,20 +68,17 @@ async def run_plain(message):
     raise Reject
 
 
-async def run_parent(attempts, group=None, in_thread=False, in_pool=None, pause_ms=0):
+async def run_parent(attempts, group=None, in_thread=False, in_pool=False, pause_ms=0, atomic=False):
     """Has a list of trees for each attempt."""
     for tree in attempts[current_message().attempts - 1]:
         if tree == "reject":
             raise Reject
-        options = {"group": os.urandom(8).hex() if group == "changing" else group}
+        options = {"group": group, "atomic": atomic}
         if in_thread:
             with ThreadPoolExecutor() as pool:
                 pool.submit(enqueue, tree, **options).result()
-        elif in_pool == "lasting":
-            lasting_pool().apply(enqueue_in_pool, [tree])
         elif in_pool:
-            with ProcessPoolExecutor(1, multiprocessing.get_context(in_pool)) as pool:
-                pool.submit(enqueue_in_pool, tree).result()
+            lasting_pool().apply(enqueue_in_pool, [tree])
         else:
             await done(enqueue(tree, **options))
     if current_message().attempts < len(attempts):
@@ -101,10 +100,6 @@ async def main(steps):
         await done(source.queue(steps).worker(run_plain if IS_ASYNC else lambda message: drive(run_plain(message))).run())
         return
     for tree, options in steps:
-        if options.pop("in_pool", None):
-            with ProcessPoolExecutor(1) as pool:
-                emit(value=pool.submit(enqueue_in_pool, tree).result())
-            continue
         emit(**await outcome(enqueue, tree, **options))
     if not steps:
         await done(client.worker(jobs, others).run())

@@ -2,7 +2,6 @@
 
 import json
 import os
-import subprocess
 import sys
 import unittest
 from pathlib import Path
@@ -12,6 +11,7 @@ from case import CLIENT, DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own
 from testkit import NDJSON, Broker, until
 
 CHANGING = ["changing", *"abcdef", ["changing"]]
+FULL = 429, {}, b'{"code": "QUEUE_FULL", "message": "full", "retry_after_ms": 50}'
 UNKNOWN_FIELD = 400, {}, b'{"code": "INVALID_REQUEST", "message": "unknown field"}'
 
 
@@ -46,7 +46,7 @@ class Application(Case):
         return self.ask("GET", f"/messages/{id}/result?wait_ms=25000")
 
     def ignore_receipts(self):
-        """As an older broker does, so that the depth of its own queue puts a job off."""
+        """As an older broker does, so that a job gets no room by its receipt."""
         self.proxy().passed.remove("Job-Receipt")
 
     def texts(self, worker, count):
@@ -88,7 +88,64 @@ class Groups(Application):
         self.assertHas(self.outcome(parent), how="acked", attempts=2)
         self.assertCountEqual(self.texts(worker, 6), [*"aab", "last", "last", "other"])
         self.assertHas(self.ask("GET")["totals"], published=7)
-        until(lambda: worker.log().count("if this call is not its repeat") == 3)
+
+    @also_on_fake
+    def test_a_retry_with_other_items_takes_its_complete_group(self):
+        worker = self.worker()
+        for published, options in ((5, {}), (10, {"group": "g"})):
+            attempts = [[["last", "a", ["inner", "b"]]], [["last", "c"]], [["last", *"cde"]]]
+            self.assertHas(self.outcome(self.add_job("parent", 0, attempts=attempts, **options)), how="acked", attempts=3)
+            self.assertCountEqual(self.texts(worker, 4), ["a", "b", "inner", "last"])
+            self.assertHas(self.ask("GET")["totals"], published=published)
+        until(lambda: worker.log().count("keeps its complete group") == 4)
+
+    def retry_half_stored(self, **options):
+        """The first attempt fails at its last item. Returns what runs before the last step."""
+        attempts = [[["last", "a", "gone", ["inner", "b", "c" * 33_000]]], [["last", "a", ["inner", "b"], "new"]]]
+        parent = self.add_job("parent", 0, attempts=attempts, **options)
+        self.ask("PATCH", max_payload_bytes=32_768, retry_delay_ms=500)
+        worker = self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=2)
+        texts = list(iter(lambda: worker.event()["text"], "last"))
+        until(lambda: not any(map(self.ask("GET")["messages"].get, ("ready", "delayed", "in_flight", "dead"))))
+        until(lambda: "replaces its incomplete group" in worker.log())
+        return texts
+
+    @also_on_fake
+    def test_a_retry_with_other_items_replaces_its_incomplete_group(self):
+        self.assertCountEqual(self.retry_half_stored(), ["a", "gone", "b", "a", "b", "inner", "new"])
+
+    @also_on_fake
+    def test_no_member_of_an_atomic_group_runs_twice(self):
+        self.assertCountEqual(self.retry_half_stored(atomic=True), ["a", "b", "inner", "new"])
+
+    @also_on_fake
+    def test_an_atomic_group_outside_a_job_waits_for_its_last_member(self):
+        self.ask("PATCH", max_payload_bytes=32_768)
+        self.enqueue(["never", "held", "c" * 33_000], ["last", "a"], atomic=True)
+        self.assertEqual(self.texts(self.worker(), 2), ["a", "last"])
+        self.assertHas(self.ask("GET")["messages"], delayed=2)
+
+    @also_on_fake
+    def test_one_attempt_cannot_give_two_groups_one_name(self):
+        self.ask("PATCH", max_attempts=1)
+        parent, _ = self.add_job("parent", attempts=[[["last", "a"], ["last", "b"]]], group="g"), self.worker()
+        self.assertIn("another call's", self.outcome(parent)["error"])
+
+    @also_on_fake
+    def test_a_redrive_in_any_order_ends_with_the_last_step_run(self):
+        lasts = [one["value"]["id"] for one in self.enqueue(*[["last", "a"]] * 3)]
+        members = self.ask("POST", "/receive", max=3, wait_ms=20_000)["messages"]
+        for member in members:
+            self.ask("POST", "/reject", receipt=member["receipt"])
+        worker, ids = self.worker(), [member["id"] for member in members]
+        self.until_queue("messages.dead", 6)
+        for redrives in ([{"ids": [lasts[0]]}, {"ids": [ids[0]]}], [{"ids": [ids[1]]}, {"ids": [lasts[1]]}], [{"all": True}]):
+            for chosen in redrives:
+                self.ask("POST", "/redrive", **chosen)
+                self.until_queue("depth", 0)
+            self.assertEqual(self.texts(worker, 2), ["a", "last"])
+        self.until_queue("totals.acked", 6)
 
     @also_on_fake
     def test_a_retry_may_skip_and_reorder_its_groups(self):
@@ -154,11 +211,12 @@ class Groups(Application):
         self.assertCountEqual(self.texts(self.worker(), 5), [*"axby", "last"])
 
     def test_a_job_fails_if_its_group_has_ended_without_all_members(self):
-        self.ask("PATCH", max_attempts=1, max_queue_depth=1)
-        self.ignore_receipts()
+        self.ask("PATCH", max_attempts=1)
+        proxy = self.proxy(messages=[None, *[FULL] * 9_999])
         parent, _ = self.add_job("parent", attempts=[[["last", "a"]]]), self.worker()
         self.until_queue("totals.published", 2)
         self.ask("DELETE", f"/messages/{int(parent) + 1}")
+        proxy.faults.clear()
         self.assertIn("before all its members were stored", self.outcome(parent)["error"])
 
     def test_what_comes_back_from_a_dead_letter_queue_knows_its_group(self):
@@ -181,102 +239,55 @@ class Groups(Application):
         self.assertHas(self.ask("GET")["totals"], published=9)
         self.assertNotIn("would double it", worker.log())
 
-    def test_a_job_that_would_begin_another_group_each_time_it_is_put_off_fails(self):
-        self.ask("PATCH", max_queue_depth=5, max_attempts=1)
-        self.ignore_receipts()
-        parent, _ = self.add_job("parent", attempts=[[CHANGING]]), self.worker()
-        self.assertIn("must first complete", self.outcome(parent).get("error") or "")
-
-    def test_a_group_that_changes_with_each_start_passes_the_depth_once(self):
-        self.ask("PATCH", max_queue_depth=5, max_attempts=1)
+    def test_no_limit_of_its_queue_starts_a_job_again(self):
+        self.ask("PATCH", max_queue_depth=1, max_delayed=1, max_messages=2, max_bytes=500, max_attempts=1)
         parent, _ = self.add_job("parent", attempts=[[CHANGING]]), self.worker()
         self.assertHas(self.outcome(parent), how="acked", attempts=1)
         self.until_queue("totals.acked", 9)
         self.assertHas(self.ask("GET")["totals"], published=9, delivered=9)
 
-    def test_after_a_part_of_a_group_only_named_ones_may_be_new_and_not_for_ever(self):
+    def test_a_job_that_a_rate_puts_off_uses_no_attempt(self):
         self.ask("PATCH", max_attempts=1)
-        full = 429, {}, b'{"code": "QUEUE_FULL", "message": "full", "retry_after_ms": 1}'
-        self.proxy(messages=[None, full, None, *[None, full] * 11])
-        self.worker()
-        for options, published in (({}, 2), ({"group": "changing"}, 14)):
-            parent = self.add_job("parent", attempts=[[CHANGING]], **options)
-            self.assertIn("must first complete", self.outcome(parent).get("error") or "")
-            self.assertHas(self.ask("GET")["totals"], published=published)
-
-    def test_a_worker_until_empty_waits_for_a_job_that_is_put_off(self):
-        self.ask("PATCH", max_queue_depth=3)
-        self.ignore_receipts()
-        self.add_job("parent", attempts=[[["last", *"abcdef"]]])
-        self.assertEqual(self.texts(self.command("--until-empty"), 7), [*"abcdef", "last"])
+        self.proxy(messages=[None, (429, {}, b'{"code": "rate_limited", "message": "later", "retry_after_ms": 600000}')])
+        parent, _ = self.add_job("parent", attempts=[[["last", "a"]]]), self.worker()
+        self.until_queue("messages.delayed", 2)
+        self.assertHas(self.ask("GET", f"/messages/{parent}/result"), how=None, attempts=0)
 
     @also_on_fake
     def test_the_order_of_keys_makes_no_other_group(self):
         _, again = self.enqueue(["last", {"a": 1, "b": 2}], ["last", {"b": 2, "a": 1}], group="g")
         self.assertHas(again["value"], duplicate=True)
 
-    def test_a_job_of_another_queue_that_would_begin_another_group_each_time_fails(self):
-        self.ask("PATCH", max_queue_depth=5)
+    def test_a_job_of_another_queue_waits_for_room_and_then_stores_its_whole_group(self):
+        self.ask("PATCH", max_queue_depth=1)
+        self.add()
         self.broker.ask("PUT", path := f"queue/{quote(self.queue + ' 2', safe='')}", max_attempts=1, result_retention_ms=600_000)
         line = {"payload": json.dumps({"attempts": [[CHANGING]]}), "headers": {"job": "parent"}}
         self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
-        self.command(suffix=" 2")
-        self.assertIn("must first complete", self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000").get("error") or "")
+        self.broker.send(f"POST /api/v1/{path}/messages", {"payload": '{"text": "a"}', "headers": {"job": "step"}}, NDJSON)
+        self.environment["TURN_MS"] = "1"
+        worker = self.command(suffix=" 2")
+        until(lambda: worker.log().count("next try") > 3)
+        self.assertNotIn("gives way", worker.log())
+        self.assertHas(self.ask("GET")["totals"], published=1)
+        self.ask("DELETE", "/messages/1")
+        self.assertHas(self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000"), how="acked")
+        self.assertHas(self.ask("GET")["totals"], published=9)
 
     @unittest.skipUnless(CLIENT == "threads", "only Python's threads lose a job's context")
-    def test_a_retry_never_silently_doubles_the_group_of_a_jobs_thread(self):
-        def run(worker):
-            return self.outcome(self.add_job("parent", 0, attempts=[[["last", "a"]]] * 2, group="g", in_thread=True)), worker
-
+    def test_all_threads_of_a_child_process_are_inside_its_job(self):
         self.ask("PATCH", max_attempts=2, retry_delay_ms=1)
-        outcome, worker = run(self.command())
-        self.assertHas(outcome, how="acked", attempts=2)
-        self.assertHas(self.ask("GET")["totals"], published=3)
-        worker.close()
-        outcome, worker = run(self.command(where="--concurrency=2"))
-        self.assertIn("copy_context", outcome["error"])
-        self.assertHas(self.ask("GET")["totals"], published=4)
-        worker.close()
-        self.assertEqual(run(self.worker())[1].log().count("copy_context"), 1)
-
-    def test_a_retry_never_silently_doubles_the_group_of_a_jobs_pool(self):
-        self.ask("PATCH", max_attempts=1)
-        worker = self.command()
-        for kind in ("spawn", "fork"):
-            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how="dead")
-        self.assertHas(self.ask("GET")["totals"], published=2)
-        self.assertIn("enqueue them there", worker.log())
-        worker.close()
-        worker = self.worker()
-        for kind, how in (("spawn", "acked"), ("fork", "acked" if LANGUAGE == "node" else "dead")):
-            before = worker.log().count("enqueue them there")
-            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how=how)
-            until(lambda before=before: worker.log().count("enqueue them there") > before)
-
-    def skip_old_node(self):
-        if LANGUAGE == "node" and subprocess.call(["node", "-e", "process.exit(+!process.getBuiltinModule)"]):
-            self.skipTest("needs Node 20.16")
-
-    @unittest.skipUnless(LANGUAGE == "node", "only Node has such threads")
-    def test_a_thread_with_an_environment_of_its_own_is_refused_too(self):
-        self.skip_old_node()
-        self.ask("PATCH", max_attempts=1)
         self.command()
-        self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="own-env")), how="dead")
-        self.assertHas(self.ask("GET")["totals"], published=1)
+        self.assertHas(self.outcome(self.add_job("parent", 0, attempts=[[["last", "a"]]] * 2, in_thread=True)), how="acked", attempts=2)
+        self.assertHas(self.ask("GET")["totals"], published=3)
 
     @unittest.skipIf(LANGUAGE == "node", "only Python forks")
-    def test_a_pool_may_serve_others_after_the_job_that_forked_it(self):
+    def test_a_pool_is_outside_the_job_that_forked_it(self):
         self.ask("PATCH", max_attempts=1)
         self.worker()
-        for how in ("dead", "acked"):
-            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="lasting")), how=how)
-
-    def test_a_pool_that_is_older_than_any_worker_warns(self):
-        self.skip_old_node()
-        caller = self.program(self.module, json.dumps([(["last", "a"], {"in_pool": True})]))
-        caller.event()
-        until(lambda: "enqueue them there" in caller.log())
+        for published in (3, 6):
+            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=True)), how="acked")
+            self.assertHas(self.ask("GET")["totals"], published=published)
 
     @also_on_fake
     def test_a_retry_does_not_double_a_group_that_another_caller_began(self):

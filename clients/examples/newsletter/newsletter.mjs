@@ -25,17 +25,16 @@ const report = jobs.job('report', async () => {
   await database.query('insert into reports select count(distinct subscriber), $1 from mails', [traceId()])
 })
 
-const mailAll = jobs.job('mail_all', async ({ newest }) => {
-  // Each attempt must find the same items in the same order.
-  const { rows } = await database.query('select id as subscriber from subscribers where id <= $1 order by id', [newest])
-  await mail.enqueueAll(rows, { then: report.call() })
+const mailAll = jobs.job('mail_all', async () => {
+  // A retry may find other subscribers. With atomic, still nobody gets two mails from it.
+  const { rows } = await database.query('select id as subscriber from subscribers order by id')
+  await mail.enqueueAll(rows, { then: report.call(), atomic: true })
 })
 
 const app = express().post('/send', (_request, response) =>
   api.trace.getTracer('newsletter').startActiveSpan('POST /send', async (span) => {
     try {
-      const { rows } = await database.query('select max(id) as newest from subscribers')
-      response.json({ job: (await mailAll.enqueue(rows[0])).id, trace: traceId() })
+      response.json({ job: (await mailAll.enqueue()).id, trace: traceId() })
     } finally {
       span.end()
     }

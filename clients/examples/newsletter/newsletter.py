@@ -40,17 +40,16 @@ def report() -> None:
 
 
 @jobs.job
-def mail_all(newest: int) -> None:
+def mail_all() -> None:
     with connection.cursor() as cursor:
-        # Each attempt must find the same items in the same order.
-        cursor.execute("select id from subscribers where id <= %s order by id", [newest])
-        mail.enqueue_all(({"subscriber": id} for (id,) in cursor), then=report.call())
+        # A retry may find other subscribers. With atomic, still nobody gets two mails from it.
+        cursor.execute("select id from subscribers order by id")
+        mail.enqueue_all(({"subscriber": id} for (id,) in cursor), then=report.call(), atomic=True)
 
 
 def send(_request: HttpRequest) -> JsonResponse:
-    with trace.get_tracer(__name__).start_as_current_span("POST /send"), connection.cursor() as cursor:
-        cursor.execute("select max(id) from subscribers")
-        return JsonResponse({"job": mail_all.enqueue(cursor.fetchone()[0]).id, "trace": trace_id()})
+    with trace.get_tracer(__name__).start_as_current_span("POST /send"):
+        return JsonResponse({"job": mail_all.enqueue().id, "trace": trace_id()})
 
 
 urlpatterns = [path("send", require_POST(send))]

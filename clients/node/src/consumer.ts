@@ -12,7 +12,6 @@ import { type Delivery, type Message, readMessage } from './message.js'
 import { type Operations, RESULT_ERROR } from './operations.js'
 import { Places } from './places.js'
 import { isTemporary, Retry } from './retry.js'
-import { markProcess } from './running.js'
 import { type Arrivals, nextTurn, now, pause } from './time.js'
 import type { Fields } from './values.js'
 
@@ -77,7 +76,6 @@ export class Consumer {
 
   /** Resolves after a stop or a failure, when the messages in progress are settled. */
   async run(onFailure: (error: unknown) => void, onEmpty?: () => void): Promise<void> {
-    markProcess('embedded')
     const done = new AbortController()
     const session = this.#keepSession(done.signal)
     const noteEmpty = (sentMs: number) => {

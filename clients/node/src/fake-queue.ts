@@ -52,6 +52,9 @@ interface Stored {
   result?: unknown
   running?: { progress?: unknown; cancelling?: boolean }
   group?: Group
+  /** The last step that it is a member of. */
+  outer?: Stored
+  hasDelay?: boolean
 }
 
 interface Group {
@@ -61,6 +64,9 @@ interface Group {
   parent?: string
   origin?: string
   keep?: boolean
+  replace?: boolean
+  /** Its last member was acknowledged after its last step had got earlier counts. */
+  isMended?: boolean
   deadlineMs: number
   members: Map<string, Stored>
   repeats: Group[]
@@ -109,22 +115,33 @@ export class FakeQueue {
     }
     for (const last of this.#lastSteps) {
       if (last.group && last.state === 'waiting' && !last.receipt && counts(last.group).open === 0) last.untilMs = nowMs
+      if (!last.group?.isMended || last.state !== 'dead') continue
+      last.group.isMended = false
+      this.redrive([last.id])
     }
   }
 
   publish(line: Body): object {
     const { 'plimsoll-group': group = 'null', 'plimsoll-member': member = '', ...headers } = line.headers ?? {}
     const [declared, [id, index]] = [JSON.parse(String(group)) as Group | null, String(member).split(':')]
-    const last = declared && this.#lastSteps.find(({ id, group }) => group?.name === declared.name && this.#keepsName(id, group, declared))
+    const named = this.#lastSteps.filter(({ id, group }) => group && group.name === declared?.name && this.#keepsName(id, group, declared))
+    const last = named.at(-1)
     if (declared && last?.group) {
       if (declared.size === last.group.size && declared.check === last.group.check) {
         if (declared.origin) last.group.repeats.push(declared)
         return { status: 200, id: last.id, duplicate: true }
       }
-      return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
+      const isOwn = declared.origin && [last.group, ...last.group.repeats].some(({ origin }) => origin === declared.origin)
+      const complete = isOwn && (isComplete(last) || this.isUnfinished(last.id)) ? isComplete(last) : undefined
+      if (complete !== false || !declared.replace) {
+        const details = { group: 'other_size', id: last.id, complete }
+        return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', details).fields
+      }
+      this.cancel(last.id)
     }
     if (declared?.origin && declared.check) {
-      const isTwin = (other: Stored) => (['origin', 'size', 'check'] as const).every((name) => other.group?.[name] === declared[name])
+      const isTwin = ({ group }: Stored) =>
+        group?.name !== declared.name && (['origin', 'size', 'check'] as const).every((name) => group?.[name] === declared[name])
       const why = 'its parent has these members in a group of another name; each try must have the same name and last step'
       if (this.#lastSteps.some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
     }
@@ -136,7 +153,9 @@ export class FakeQueue {
     if (id && !outer) return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', `group ${id} has ended`, { group: 'ended' }).fields
     if (outer?.members.has(index)) return { status: 200, id: '0', duplicate: true }
     return this.#store({ delay_ms: declared ? DEADLINE_MS : 0, ...line, headers }, (stored) => {
-      outer?.members.set(index, stored)
+      outer?.members.set(index, Object.assign(stored, { outer: this.#all.get(id), hasDelay: Boolean(line.delay_ms) }))
+      // The delay of an atomic group's member would never end on a frozen clock.
+      if (outer && line.delay_ms === 1) stored.untilMs = this.#nowMs
       if (!declared) return
       stored.group = { ...declared, deadlineMs: stored.untilMs, members: new Map(), repeats: [] }
       this.#lastSteps.push(stored)
@@ -303,8 +322,10 @@ export class FakeQueue {
     return stored
   }
 
-  #state({ state, untilMs }: Stored): string {
-    return state !== 'waiting' ? state : untilMs <= this.#nowMs ? 'ready' : 'delayed'
+  #state({ state, untilMs, outer, hasDelay }: Stored): string {
+    while (hasDelay && outer?.outer) outer = outer.outer
+    const isHeld = hasDelay && outer?.group?.origin && this.isUnfinished(outer.id) && !isComplete(outer)
+    return state !== 'waiting' ? state : untilMs <= this.#nowMs && !isHeld ? 'ready' : 'delayed'
   }
 
   #inState(state: string): Stored[] {
@@ -327,12 +348,18 @@ export class FakeQueue {
     Object.assign(stored, { state, result, untilMs: this.#nowMs + this.settings.result_retention_ms })
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
+    const { outer } = stored
+    if (outer?.group && outer.state !== 'waiting') outer.group.isMended = counts(outer.group).acked === outer.group.size
     for (const last of state === 'cancelled' ? this.#lastSteps : []) {
       if (!last.group || last.state !== 'waiting' || last.group.members.size === last.group.size) continue
       const jobs = [last.group, ...last.group.repeats].map(({ parent }) => parent)
       if (jobs.includes(stored.id) && jobs.every((job) => job && !this.#open.has(job))) this.cancel(last.id)
     }
   }
+}
+
+function isComplete({ group }: Stored): boolean {
+  return !group || (group.members.size === group.size && [...group.members.values()].every(isComplete))
 }
 
 function counts({ size, members }: Group): GroupCounts {

@@ -27,11 +27,6 @@ export function lacksRoom(outcome: unknown): outcome is PlimsollError {
   return outcome instanceof PlimsollError && (outcome.code === 'ERR_LIMITED' || outcome.code === 'QUEUE_FULL')
 }
 
-/** A caller that does not wait at a full queue tries again only at the limit that a job may pass. */
-export function needsReceipt(outcome: unknown, finalCode?: string): outcome is PlimsollError {
-  return lacksRoom(outcome) && (outcome.code !== finalCode || outcome.details.setting === 'max_queue_depth')
-}
-
 /** The caller's job, if that came from the broker with these addresses. */
 export function publishingJob(urls: string[]): RunningJob | undefined {
   const job = handled.getStore() ?? hooked.getStore()
@@ -58,8 +53,8 @@ export class FollowUps {
     return lease.served?.includes(target) ? { ...headers, 'job-serves-queue': 'true' } : headers
   }
 
-  /** Takes a refusal for room. Returns false to give up, and otherwise leaves that to `retry`. */
-  wait(retry: Retry): boolean {
+  /** Takes a refusal for room. Returns false to give up, and otherwise leaves that to `retry`. A job that `stays` keeps its place. */
+  wait(retry: Retry, stays: boolean): boolean {
     const { lease } = this.job
     if (lease.lost.signal.aborted) return false
     if (!lease.isRunning) return true
@@ -71,7 +66,8 @@ export class FollowUps {
     }
     if (!this.hasDeadline) retry.renew(now() + this.timeoutMs, PAUSE_MAX_MS)
     // Once for all the messages of a try.
-    if (!this.hasDeadline && now() >= this.#offerMs) [this.#offerMs, this.#givesWay] = [now() + PAUSE_MAX_MS / 2, lease.offerPlace()]
+    const mayGiveWay = !this.hasDeadline && !stays
+    if (mayGiveWay && now() >= this.#offerMs) [this.#offerMs, this.#givesWay] = [now() + PAUSE_MAX_MS / 2, lease.offerPlace()]
     return !this.#givesWay && (!lease.stopping.signal.aborted || now() < this.#sinceMs + this.timeoutMs)
   }
 

@@ -6,16 +6,13 @@ import { copied, PlimsollError, Postponed } from './errors.js'
 import { COUNTS_HEADER, type Delivery, type Message } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
-import { claimGroupName, content, digest, handled, isRetried, origin } from './repeats.js'
+import { claimGroupName, content, digest, handled, isFirstUse, isRetried, origin } from './repeats.js'
 import { isTemporary } from './retry.js'
-import { checkOutsideJob } from './running.js'
 
 const MEMBERS_MAX = 100_000
 // The id of a member that was stored before.
 const NO_ID = '0'
-// Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
-const NAMED_UNFINISHED_MAX = 10
-const OTHER_GROUP = '; unless another caller uses that name, give each try the same last step, and the same items in the same order'
+const OTHER_GROUP = "; that group is another call's, or has ended without all its members"
 
 interface Step {
   queue: string
@@ -56,45 +53,42 @@ export class Call<Result = unknown> {
 }
 
 /** Resolves to the last step. `job` is the one whose `enqueueAll` was called. */
-export async function fanOut(queue: Operations, job: string, call: Call, group?: string): Promise<Published> {
+export async function fanOut(queue: Operations, job: string, call: Call, group?: string, atomic = false): Promise<Published> {
   const [step, attempt] = [stepOf(call), handled.getStore()]
   const [parent, below] = [attempt?.message, survey(step, queue.name)]
-  if (!attempt) checkOutsideJob(queue.transport.log)
   const members = below.length > 0 ? digest([queue.name, call.name, below]) : undefined
   const claimed = attempt && group === undefined ? claimGroupName(attempt, queue.name, [job, content(step.line)], members) : undefined
   const name = group ?? claimed?.name ?? randomUUID()
   const check = parseInt((claimed?.check ?? digest([name, content(step.line), members])).slice(0, 8), 16)
-  // Only the program can know these cases from a skipped or a changed call.
-  const warn = (doubt: string) => claimed && queue.transport.log(`job ${parent?.id} ${doubt}`)
-  const warnIfNew = ({ id, duplicate }: Published) =>
-    duplicate || warn(`runs more than once, and has begun group ${id}; other data in each run would double it`)
-  let last: Published | undefined
+  const warn = (text: string) => queue.transport.log(`job ${parent?.id} ${text}`)
   // The name must outlast the group, as long as the job that makes it may be retried.
-  const kept = parent && (parent.queue === queue.name ? { parent: parent.id } : { keep: true })
-  const unfinished = (attempt ? (attempt.unfinished ??= new Set()) : new Set()).add(name)
-  const beside = (others: number) => parent && { origin: origin(parent), concurrent: others + (claimed ? 0 : NAMED_UNFINISHED_MAX) }
-  const sendLast = (known = new Set(unfinished)): Promise<Published> =>
-    queue.publishEach([marked(step, { name, check, ...kept, ...beside(known.size - 1) })])[0].catch((error) => {
-      // A call that has begun meanwhile may have looked abandoned.
-      if (error?.status === 400 && [...unfinished].some((other) => !known.has(other))) return sendLast()
-      throw error
-    })
+  const kept = parent && { origin: origin(parent), ...(parent.queue === queue.name ? { parent: parent.id } : { keep: true }) }
+  // Only a group with an origin holds its members.
+  const declared = { name, check, origin: atomic ? randomUUID() : undefined, ...kept }
+  const isOwn = attempt && isFirstUse(attempt, queue.name, name, check)
+  const sendLast = (replace?: true) => queue.publishEach([marked(step, { ...declared, replace })])[0]
   try {
     await queue.requireGroups()
     if (attempt && attempt.source.name !== queue.name) await keepFirstId(attempt.source, attempt.message)
-    last = await sendLast()
-    const hasStored = await sendMembers(queue, step, last)
-    unfinished.delete(name)
-    if (!hasStored) warn(`has stored group ${last.id} before; if this call is not its repeat, give each a name (group)`)
-    if (parent && isRetried(parent)) warnIfNew(last)
+    let last: Published
+    try {
+      last = await sendLast()
+      if (claimed && parent && isRetried(parent) && !last.duplicate) {
+        warn(`runs more than once, and has begun group ${last.id}; other data in each run would double it`)
+      }
+    } catch (error) {
+      const { id, complete } = error instanceof PlimsollError ? error.details : ({} as PlimsollError['details'])
+      if (!isOwn || complete === undefined) throw error
+      warn(`has other items than before, and ${complete ? 'keeps its complete' : 'replaces its incomplete'} group ${id}`)
+      if (complete) return { id: String(id), duplicate: true }
+      last = await sendLast(true)
+    }
+    await sendMembers(queue, step, last, atomic)
     return last
   } catch (error) {
     claimed?.release()
     if (!(error instanceof PlimsollError)) throw error
-    if (parent && error.status === 429 && isTemporary(error)) {
-      if (last && isRetried(parent)) warnIfNew(last)
-      throw new Postponed(pauseMs(Date.now() - parent.publishedMs, below.length, error.retryAfterMs))
-    }
+    if (parent && error.code === 'rate_limited') throw new Postponed(Math.max(error.retryAfterMs ?? 0, 1_000))
     const advice = error.details.group === 'other_size' ? OTHER_GROUP : ''
     throw Object.assign(copied(error, error.message + advice), { key: name })
   }
@@ -126,10 +120,9 @@ function survey(last: Step, name: string): string[] {
   return steps.slice(1).map(({ line, members = [] }) => `${members.length} ${content(line)}`)
 }
 
-/** Depth first, one last step at a time: those that wait take the room that their members need. Says whether anything was new. */
-async function sendMembers(queue: Operations, { members = [] }: Step, last: Published): Promise<boolean> {
+/** Depth first, one last step at a time, so that only the latest one can lack members. */
+async function sendMembers(queue: Operations, { members = [] }: Step, last: Published, atomic: boolean): Promise<void> {
   const { id, duplicate } = last
-  let hasStored = !duplicate
   const isLong = members.length > ITEMS_MAX || members.some((one) => one.members)
   // This only saves sending duplicates, and a publisher's token may not read messages.
   let begin = duplicate && isLong ? await countStored(queue, id).catch(() => 0) : 0
@@ -139,15 +132,13 @@ async function sendMembers(queue: Operations, { members = [] }: Step, last: Publ
     const next = members.slice(begin, begin + ITEMS_MAX)
     const inner = next.findIndex((one) => one.members)
     const batch = inner < 0 ? next : next.slice(0, inner || 1)
-    const lines = batch.map((one, at) => marked(one, { name: `member ${id}:${begin + at}` }, `${id}:${begin + at}`))
+    const lines = batch.map((one, at) => marked(one, { name: `member ${id}:${begin + at}` }, `${id}:${begin + at}`, atomic))
     for (const [at, result] of (await Promise.allSettled(queue.publishEach(lines))).entries()) {
       if (result.status === 'rejected') throwUnlessStored(result.reason, last, begin + at)
-      else if (batch[at].members && result.value.id !== NO_ID) hasStored = (await sendMembers(queue, batch[at], result.value)) || hasStored
-      else hasStored ||= !result.value.duplicate
+      else if (batch[at].members && result.value.id !== NO_ID) await sendMembers(queue, batch[at], result.value, atomic)
     }
     begin += batch.length
   }
-  return hasStored
 }
 
 function throwUnlessStored(error: unknown, { id, duplicate }: Published, index: number): void {
@@ -163,20 +154,16 @@ async function countStored(queue: Operations, id: string): Promise<number> {
 }
 
 /** `group` counts only for a last step. */
-function marked({ line, members }: Step, group: object, member?: string): Line {
+function marked({ line, members }: Step, group: object, member?: string, atomic = false): Line {
   const marks = { 'plimsoll-group': members && JSON.stringify({ ...group, size: members.length }), 'plimsoll-member': member }
   // The same call may be the last step of many groups, so its own key will not do.
   const key = member ? undefined : randomUUID()
+  // The broker holds a member with a delay until all members are stored.
+  const held = atomic && !members && !line.isDelayed && { delay_ms: 1 }
   const afterHooks = (changed: Line) => {
     const fields = JSON.parse(changed.text)
-    const text = JSON.stringify({ ...fields, headers: { ...fields.headers, ...marks }, idempotency_key: key })
+    const text = JSON.stringify({ ...fields, ...held, headers: { ...fields.headers, ...marks }, idempotency_key: key })
     return { ...changed, text, key: key ?? changed.key }
   }
-  // A job that waited for room would keep its place from the members that make it.
-  return { ...line, afterHooks, isDelayed: line.isDelayed || Boolean(members), finalCode: handled.getStore() && 'QUEUE_FULL' }
-}
-
-/** Each try makes all items again, so a job comes less often when it has many, or has been at it for long. */
-function pauseMs(ageMs: number, count: number, hintMs = 0): number {
-  return Math.max(Math.min(ageMs / 10, 30_000), count / 10, hintMs, 250)
+  return { ...line, afterHooks, role: member ? 'member' : 'last step' }
 }

@@ -53,6 +53,8 @@ export interface GroupOptions<Last = unknown> extends PublishOptions {
   then: Call<Last>
   /** A repeat with this name stores only what is missing. Inside a job it is the same in each attempt by default. */
   group?: string
+  /** No member starts until all are stored, so none runs twice if a retry replaces the group. */
+  atomic?: boolean
 }
 
 /** A worker's message has all fields. */
@@ -77,7 +79,7 @@ export interface DefinedJob<Data, Result> extends Job<Data, Result> {
   enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
   /** The job with this data, as the last step or a member of a group. */
   call(data: Data, options?: PublishOptions): Call<Result>
-  /** Enqueues a group, and resolves to its last step. Inside a job, a full queue puts that job off. */
+  /** Enqueues a group, and resolves to its last step. A job's retry keeps its complete group, and replaces an incomplete one. */
   enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<EnqueuedJob<Last>>
   /** Enqueues one job for each item, as `Queue.publishAll` does. */
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<EnqueuedJob<Result>[]>
@@ -179,16 +181,17 @@ export class JobQueue extends Queue {
     return put(this.#operations, name, options, (rest) => this.#write(job, data, rest))
   }
 
-  async #enqueueAll(name: string, items: Iterable<unknown>, { then, group, ...options }: Partial<GroupOptions> = {}): Promise<unknown> {
+  async #enqueueAll(name: string, items: Iterable<unknown>, given: Partial<GroupOptions> = {}): Promise<unknown> {
+    const { then, group, atomic, ...options } = given
     refuseSharedKey(options)
-    if (then === undefined && group === undefined) {
+    if (then === undefined && group === undefined && !atomic) {
       const lines = [...items].map((data) => this.#write(name, data, options))
       const published = await publishBulk(this.#operations, lines)
       return published.map((one) => this.#enqueued(name, one))
     }
     if (!(then instanceof Call)) throw new TypeError('a group needs what job.call() returns as then')
     const members = [...items].map((one) => (one instanceof Call ? one : this.#call(name, one, options)))
-    const last = fanOut(this.#operations, name, then.after(members), group)
+    const last = fanOut(this.#operations, name, then.after(members), group, atomic)
     this.#operations.delayClose([last])
     return this.#enqueued(then.name, await last)
   }

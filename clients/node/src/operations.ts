@@ -3,7 +3,7 @@
 import { Allowance } from './allowance.js'
 import { Batcher, type Results, type Route } from './batch.js'
 import { copied, PlimsollError, Postponed } from './errors.js'
-import { FollowUps, lacksRoom, needsReceipt, PAUSE_MAX_MS, publishingJob, type RunningJob, SHOW_MS } from './follow-ups.js'
+import { FollowUps, lacksRoom, PAUSE_MAX_MS, publishingJob, type RunningJob, SHOW_MS } from './follow-ups.js'
 import { type EnqueueHook, type JobHook, publishThrough } from './hooks.js'
 import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
 import type { Poll } from './pool.js'
@@ -237,7 +237,7 @@ export class Operations {
     if (check) await check
     const size = Buffer.byteLength(line.text)
     // Delayed messages have a limit of their own, and must not hold up the others at it.
-    const kind = (line.isDelayed ? 'delayed' : 'ready') + (line.finalCode ?? '')
+    const kind = (line.isDelayed ? 'delayed' : 'ready') + (line.role ?? '')
     const job = publishingJob(this.transport.urls)
     const result =
       size > LINE_MAX
@@ -250,39 +250,41 @@ export class Operations {
     return { id, duplicate }
   }
 
-  #add(kind: string, { text, finalCode }: Line, size: number): Promise<unknown> {
-    return this.#publisher(this.#key(kind), { isFinal: ({ code }) => code === finalCode }).add(text, size)
+  #add(kind: string, { text }: Line, size: number): Promise<unknown> {
+    return this.#publisher(this.#key(kind), {}).add(text, size)
   }
 
-  async #addForJob(job: RunningJob, kind: string, { text, finalCode }: Line, size: number): Promise<unknown> {
+  async #addForJob(job: RunningJob, kind: string, { text, role }: Line, size: number): Promise<unknown> {
     const [shared, common] = [this.#shared, this.#key(`jobs ${kind}`)]
     const own = `${common} ${job.source.path} ${job.lease.delivery.receipt}`
-    const isRefused = (outcome: unknown) => needsReceipt(outcome, finalCode)
     // A call follows those that are under way, to keep their order.
     const hasOwn = shared.followUps.size > 0 && shared.batchers.has(own)
     let mayBeStored = false
     if (!hasOwn && (now() >= shared.showsReceiptsUntilMs || shared.batchers.has(common))) {
       // Jobs share a batcher apart from other callers, whose refused publishes would hold them up.
-      const first = await this.#publisher(common, { isFinal: lacksRoom, handsOver: isRefused }).add(text, size)
-      if (!isRefused(first)) return first
+      const first = await this.#publisher(common, { isFinal: lacksRoom, handsOver: lacksRoom }).add(text, size)
+      if (!lacksRoom(first)) return first
       shared.showsReceiptsUntilMs = now() + SHOW_MS
       mayBeStored = first.outcomeUnknown
     }
-    const result = await (shared.batchers.get(own) ?? this.#followUps(own, job, finalCode)).add(text, size)
-    if (isRefused(result) && job.lease.stopping.signal.aborted && !shared.hasDeadline) throw new Postponed(PAUSE_MAX_MS)
+    const result = await (shared.batchers.get(own) ?? this.#followUps(own, job, Boolean(role))).add(text, size)
+    if (lacksRoom(result) && job.lease.stopping.signal.aborted && !shared.hasDeadline) throw new Postponed(PAUSE_MAX_MS)
     return mayBeStored ? Object.assign(result as object, result instanceof Error ? { outcomeUnknown: true } : { resent: true }) : result
   }
 
-  #followUps(key: string, job: RunningJob, finalCode?: string): Batcher {
+  #followUps(key: string, job: RunningJob, isGroup: boolean): Batcher {
     const { followUps, timeoutMs, hasDeadline } = this.#shared
     const own = new FollowUps(job, timeoutMs, hasDeadline)
+    // Other workers must make this room, and then the whole group is admitted.
+    const stays = ({ details }: PlimsollError) =>
+      isGroup && !job.lease.served?.includes(this.name) && String(details.setting).startsWith('max_')
     const batcher = this.#publisher(key, {
       send: async (lines, retry) => {
         const reply = await this.#sendLines(lines, retry, own.headers(this.name))
         if (!reply.fields.results.some((result) => (result as Fields).code)) own.endWait()
         return reply
       },
-      isFinal: (error, retry) => error.code === finalCode || (lacksRoom(error) && !own.wait(retry)),
+      isFinal: (error, retry) => lacksRoom(error) && !own.wait(retry, stays(error)),
       onEnd: () => {
         followUps.delete(batcher)
         own.endWait()

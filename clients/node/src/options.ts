@@ -83,8 +83,8 @@ export interface Line {
   isDelayed: boolean
   /** A job that needs UNIQUE_HEADER in its queue's unique key. */
   isUnique?: boolean
-  /** An error with this code is not retried. */
-  finalCode?: string
+  /** Each role in a group meets other limits, so it has its own batcher. */
+  role?: 'member' | 'last step'
   /** Makes the last changes. */
   afterHooks?: (line: Line) => Line
   /** Called if another call has stored the message. */

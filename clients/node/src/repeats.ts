@@ -18,8 +18,6 @@ interface Attempt {
   source: Operations
   /** What it has published, by the part that calls have in common. */
   calls?: Record<string, unknown[]>
-  /** The groups that it has begun, and not stored in full. */
-  unfinished?: Set<string>
 }
 
 /** The attempt that the caller is a part of. */
@@ -65,7 +63,10 @@ function withKey(line: Line, place: unknown): Line {
   return { ...line, text: JSON.stringify({ ...fields, idempotency_key: key }), key }
 }
 
-/** The name follows from the last step, and the check from the members. The broker refuses a retry that changes one of them. */
+/**
+ * The name follows from the last step, and the check from the members. Both must stay as they are between releases, or a retry after an
+ * upgrade would not find its group.
+ */
 export function claimGroupName(attempt: Attempt, target: string, last: unknown, members?: string) {
   const stem = digest([origin(attempt.message), target, last])
   const name = `${stem}-${rank(attempt, stem, members)}`
@@ -74,6 +75,11 @@ export function claimGroupName(attempt: Attempt, target: string, last: unknown, 
     throw new Reject('this job makes two equal groups, which a retry could not tell apart; give each a name (group)')
   }
   return { name, check: digest(members ? [members, rank(attempt, members, stem)] : stem), release: () => delete attempt.calls?.[name] }
+}
+
+/** False if this attempt has given the name to another group, which the call must neither take nor replace. */
+export function isFirstUse(attempt: Attempt, target: string, name: string, check: number): boolean {
+  return rank(attempt, digest([target, name]), check) === 0
 }
 
 /** Numbers the calls of an attempt that have a part in common. */

@@ -1,10 +1,10 @@
 // The application of test_groups.py, also for the worker command. ../groups.py is its twin, and describes the trees.
 
-import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { Worker } from 'node:worker_threads'
 import { Client, Reject, RetryLater } from 'plimsoll-client'
+import { Places } from './node_modules/plimsoll-client/dist/places.js'
 
+if (process.env.TURN_MS) Places.turnMs = Number(process.env.TURN_MS)
 const client = new Client()
 const source = process.env.SOURCE ? new Client(JSON.parse(process.env.SOURCE)) : client
 const [jobs, others] = [client.jobQueue(process.env.QUEUE), client.jobQueue(`${process.env.QUEUE} 2`)]
@@ -28,16 +28,8 @@ function call(tree) {
 }
 
 function enqueue([last, ...members], options) {
-  if (options?.in_pool) return enqueueInPool('thread', [last, ...members])
   const items = members.map((one) => (Array.isArray(one) ? call(one) : { text: one }))
   return step.enqueueAll(items, { then: last ? call(last) : undefined, ...options })
-}
-
-async function enqueueInPool(kind, tree) {
-  const [own, argv] = [new URL(import.meta.url), ['pool', JSON.stringify(tree)]]
-  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => kind !== 'own-env' || !name.startsWith('_')))
-  const [code] = await once(kind === 'fork' ? fork(own, argv) : new Worker(own, { argv, env }), 'exit')
-  if (code) throw new Error('the process failed')
 }
 
 async function runPlain({ payload }) {
@@ -49,16 +41,15 @@ const step = jobs.job('step', runStep)
 const shared = step.call({ text: 'shared' })
 const special = { partial: jobs.job('partial', runStep, { partialGroups: true }), elsewhere: others.job('step', runStep) }
 for (const queue of [jobs, others]) {
-  queue.job('parent', async ({ attempts, group, in_pool, pause_ms = 0 }, message) => {
-    if (in_pool) return enqueueInPool(in_pool, attempts[0][0])
-    if (group === 'changing') group = String(Math.random())
-    for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree, { group }))
+  queue.job('parent', async ({ attempts, group, atomic, pause_ms = 0 }, message) => {
+    for (const tree of attempts[message.attempts - 1]) {
+      await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree, { group, atomic }))
+    }
     if (message.attempts < attempts.length) throw new RetryLater(pause_ms)
   })
 }
 
 if (process.argv[2] === '[]') await client.worker([jobs, others]).run()
-else if (process.argv[2] === 'pool') await enqueue(JSON.parse(process.argv[3]))
 else if (process.argv[2].startsWith('"')) await source.queue(JSON.parse(process.argv[2])).worker(runPlain).run()
 else if (process.argv[2].startsWith('[')) {
   const failure = (error) => (error instanceof TypeError ? { mistake: error.message } : { ...error, message: error.message })

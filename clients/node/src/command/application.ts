@@ -7,7 +7,6 @@ import { pathToFileURL } from 'node:url'
 import { warn } from '../client.js'
 import type { Plan } from '../consumer.js'
 import { safely } from '../failure.js'
-import { markProcess } from '../running.js'
 import { pause } from '../time.js'
 import { importing } from '../worker.js'
 import type { Flags } from './flags.js'
@@ -29,7 +28,6 @@ export interface Application {
 export class Mistake extends Error {}
 
 export async function load({ modules, queues, concurrency }: Flags): Promise<Application> {
-  markProcess('command')
   const loaded: Exports[] = []
   const found = (importing.queues ??= [])
   for (const url of new Set(modules.map(locate))) loaded.push(await import(url))

@@ -209,9 +209,9 @@ class AsyncJob(BaseJob, Generic[P, R, C]):
     @overload
     async def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[AsyncEnqueued[R]]: ...
     @overload
-    async def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None) -> AsyncEnqueued[Any]: ...
-    async def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> Any:
-        sent = await self._queue.send_async(*self._bulk(calls, then, group))
+    async def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None, atomic: bool = False) -> AsyncEnqueued[Any]: ...
+    async def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None, atomic: bool = False) -> Any:
+        sent = await self._queue.send_async(*self._bulk(calls, then, group, atomic))
         return AsyncEnqueued(self._queue, sent) if then else [AsyncEnqueued(self._queue, one) for one in sent]
 
 

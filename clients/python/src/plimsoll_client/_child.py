@@ -84,7 +84,6 @@ def main() -> None:
     _die_with_parent(lifeline)
     _at_close(until_stop, stopping.set)
     faulthandler.enable(all_threads=False)
-    running.mark_process("command")
     plans = {registry.queue.name: registry.plan({}) for registry in load(modules, queues)}
     # The modules may have set handlers of their own.
     ignore_signals()

@@ -238,14 +238,15 @@ class Job(BaseJob, Generic[P, R]):
     @overload
     def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[Enqueued[R]]: ...
     @overload
-    def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None) -> Enqueued[Any]: ...
-    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> Any:
+    def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None, atomic: bool = False) -> Enqueued[Any]: ...
+    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None, atomic: bool = False) -> Any:
         """Enqueues one job for each mapping of arguments, as `Queue.publish_all` does.
 
         With `then` they are a group, and it returns that last step, which runs when all are done. A repeat with the same name as
-        `group` stores only what is missing. Inside a job the name is the same in each attempt, and a queue without room puts the job off.
+        `group` stores only what is missing. A job's retry keeps its complete group, and replaces an incomplete one whose items differ.
+        With `atomic` no member starts until all are stored, so none runs twice then.
         """
-        sent = self._queue.send_blocking(*self._bulk(calls, then, group))
+        sent = self._queue.send_blocking(*self._bulk(calls, then, group, atomic))
         return Enqueued(self._queue, sent) if then else [Enqueued(self._queue, one) for one in sent]
 
 

@@ -14,7 +14,6 @@ from importlib import import_module
 from ._children import EXIT_MS, CannotStart, Children, Command
 from ._errors import PlimsollError
 from ._jobs import Registry, plans
-from ._running import running
 from ._signals import NUMBERS
 from ._worker import AsyncWorker, BaseWorker, Worker
 
@@ -82,7 +81,6 @@ def main() -> None:
 
     # Process 1 of a container would ignore a stop during the imports.
     before = {number: signal.signal(number, leave) for number in NUMBERS}
-    running.mark_process("command")
     registries = load(flags.modules, flags.queue)
     processors = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     count = flags.concurrency or flags.processes or min(processors, PROCESSES_MAX)
@@ -92,7 +90,6 @@ def main() -> None:
     print(f"{name} works on {', '.join(map(repr, queues))} with {where}", file=sys.stderr)
     for number, handler in before.items():
         signal.signal(number, handler)
-    running.is_command = bool(flags.concurrency)
     try:
         if not flags.concurrency:
             # The children repeat the imports, and so must begin as this process did.

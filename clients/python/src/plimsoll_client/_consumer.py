@@ -21,7 +21,6 @@ from ._operations import RESULT_ERROR, Operations
 from ._places import Kind, Places
 from ._process import now_ms
 from ._retry import Retry, is_temporary
-from ._running import running as running_jobs
 from ._transport import Request, pause
 from ._values import encode_request
 from ._waits import warn
@@ -76,7 +75,6 @@ class Consumer:
         self._has_warned_of_result = False
 
     def start(self, on_empty: Callable[[], None] | None) -> None:
-        running_jobs.mark_process("embedded")
         self._feeding = spawn(self._take_messages(on_empty))
 
     def stop(self) -> None:

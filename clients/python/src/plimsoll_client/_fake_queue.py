@@ -42,6 +42,9 @@ class Stored:
     running: Fields = field(default_factory=dict)
     """The `progress` and `cancelling` of its attempt."""
     group: "Group | None" = None
+    outer: "Stored | None" = None
+    """The last step that it is a member of."""
+    has_delay: bool = False
 
     def is_unfinished(self) -> bool:
         return self.state in ("waiting", "in_flight")
@@ -53,6 +56,11 @@ class Group:
     deadline_ms: float
     members: dict[str, Stored] = field(default_factory=dict)
     repeats: list[Fields] = field(default_factory=list)
+    is_mended: bool = False
+    """Its last member was acknowledged after its last step had got earlier counts."""
+
+    def is_complete(self) -> bool:
+        return len(self.members) == self.declared["size"] and all(one.group.is_complete() for one in self.members.values() if one.group)
 
     def counts(self) -> dict[str, int]:
         ended = Counter(one.state == "acked" for one in self.members.values() if not one.is_unfinished())
@@ -100,21 +108,30 @@ class FakeQueue:
         for last in self._last_steps:
             if last.group and last.state == "waiting" and not last.receipt and not last.group.counts()["open"]:
                 last.until_ms = self._after(0)
+            if last.group and last.group.is_mended and last.state == "dead":
+                last.group.is_mended = False
+                self.redrive([last.id])
 
     def publish(self, line: Fields) -> Fields:
         headers = dict(line.get("headers", {}))
         declared = json.loads(headers.pop("plimsoll-group", "{}"))
         id, _, index = headers.pop("plimsoll-member", "").partition(":")
-        named = (one for one in self._last_steps if one.group and self._keeps_name(one, one.group, declared))
-        if declared and (last := next(named, None)) and last.group:
-            if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
-                return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
-            if "origin" in declared:
-                last.group.repeats.append(declared)
-            return {"status": 200, "id": last.id, "duplicate": True}
+        named = (one for one in reversed(self._last_steps) if one.group and self._keeps_name(one, one.group, declared))
+        if declared and (last := next(named, None)) and (old := last.group):
+            if all(declared.get(name) == old.declared.get(name) for name in ("size", "check")):
+                if "origin" in declared:
+                    old.repeats.append(declared)
+                return {"status": 200, "id": last.id, "duplicate": True}
+            is_own = declared.get("origin", "") in (one.get("origin") for one in (old.declared, *old.repeats))
+            own = {"complete": old.is_complete()} if is_own and (old.is_complete() or last.is_unfinished()) else {}
+            if own.get("complete", True) or not declared.get("replace"):
+                why = "the group of this name has other members"
+                return Refusal(409, "IDEMPOTENCY_KEY_REUSED", why, group="other_size", id=last.id, **own).fields
+            self.cancel(last.id, running=False)
         if "origin" in declared and declared.get("check"):
             for other in self._last_steps:
-                if other.group and all(other.group.declared.get(name) == declared[name] for name in ("origin", "size", "check")):
+                known = other.group.declared if other.group else {}
+                if known.get("name") != declared["name"] and all(known.get(name) == declared[name] for name in ("origin", "size", "check")):
                     why = "its parent has these members in a group of another name; each try must have the same name and last step"
                     return Refusal(400, "INVALID_REQUEST", why).fields
         outer = self._all[id].group if id in self._all and self._all[id].is_unfinished() else None
@@ -128,7 +145,9 @@ class FakeQueue:
         if result["status"] == 201:
             stored = self._all[result["id"]]
             if outer:
-                outer.members[index] = stored
+                outer.members[index], stored.outer, stored.has_delay = stored, self._all[id], bool(line.get("delay_ms"))
+                # The delay of an atomic group's member would never end on a frozen clock.
+                stored.until_ms = self._after(0) if line.get("delay_ms") == 1 else stored.until_ms
             if declared:
                 stored.group = Group(declared, stored.until_ms)
                 self._last_steps.append(stored)
@@ -294,7 +313,14 @@ class FakeQueue:
         return {"id": stored.id, "attempts": stored.attempts, "reason": stored.reason, "error": stored.error}
 
     def _state(self, stored: Stored) -> str:
-        return stored.state if stored.state != "waiting" else "ready" if stored.until_ms <= self._now_ms else "delayed"
+        return stored.state if stored.state != "waiting" else "delayed" if self._waits(stored) else "ready"
+
+    def _waits(self, stored: Stored) -> bool:
+        top = stored
+        while stored.has_delay and top.outer:
+            top = top.outer
+        is_held = top is not stored and top.is_unfinished() and top.group and "origin" in top.group.declared and not top.group.is_complete()
+        return bool(is_held) or stored.until_ms > self._now_ms
 
     def _in_state(self, state: str) -> list[Stored]:
         return [stored for stored in self._open.values() if self._state(stored) == state]
@@ -315,6 +341,8 @@ class FakeQueue:
     def _finish(self, stored: Stored, how: str, result: object) -> None:
         stored.state, stored.result, stored.kept_until_ms = how, result, self._now_ms + self.settings["result_retention_ms"]
         del self._open[stored.id]
+        if stored.outer and (outer := stored.outer.group) and stored.outer.state != "waiting":
+            outer.is_mended = outer.counts()["acked"] == outer.declared["size"]
         for last in self._last_steps if how == "cancelled" else ():
             if (group := last.group) and last.state == "waiting" and len(group.members) < group.declared["size"]:
                 jobs = [one.get("parent") for one in (group.declared, *group.repeats)]

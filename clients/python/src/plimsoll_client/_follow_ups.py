@@ -1,8 +1,7 @@
 """A running job's publishes. With its receipt they may use room that others may not, and without any room they wait."""
 
-import os
 from collections.abc import Callable, Collection, Coroutine
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, TypeGuard, TypeVar
 from urllib.parse import SplitResult, quote
 
@@ -35,25 +34,19 @@ class RunningJob:
     """For any thread. Returns whether the worker has taken an earlier offer."""
     may_start_again: bool = True
     gives_way: bool = False
-    pid: int = field(default_factory=os.getpid)
 
 
 def lacks_room(outcome: object) -> TypeGuard[PlimsollError]:
     return isinstance(outcome, PlimsollError) and outcome.code in ("ERR_LIMITED", "QUEUE_FULL")
 
 
-def needs_receipt(outcome: object, final_code: str | None) -> bool:
-    """A caller that does not wait at a full queue tries again only at the limit that a job may pass."""
-    return lacks_room(outcome) and (outcome.code != final_code or outcome.details.get("setting") == "max_queue_depth")
-
-
 def publishing_job(urls: frozenset[SplitResult]) -> tuple[Message, RunningJob] | None:
     """The caller's job, if that came from the broker with these addresses."""
-    if not (message := handled.get(None) or running.only):
+    if not (message := running.message()):
         return None
     state = vars(message.lease_lost)
     job, source = state.get("job"), state.get("source")
-    return (message, job) if job and source and job.pid == os.getpid() and urls & source.transport.urls else None
+    return (message, job) if job and source and urls & source.transport.urls else None
 
 
 def within(message: Message | None, send: Callable[[A], Coroutine[Any, Any, T]]) -> Callable[[A], Coroutine[Any, Any, T]]:
@@ -82,8 +75,8 @@ class FollowUps:
         serves = "Job-Serves-Queue: true\r\n" if target in self._job.served else ""
         return f"Job-Receipt: {self._job.receipt}\r\nJob-Queue: {quote(self._message.queue, safe='')}\r\n{serves}"
 
-    def wait(self, retry: Retry) -> bool:
-        """Takes a refusal for room. Returns False to give up, and otherwise leaves that to `retry`."""
+    def wait(self, retry: Retry, stays: bool) -> bool:
+        """Takes a refusal for room. Returns False to give up, and otherwise leaves that to `retry`. A job that `stays` keeps its place."""
         if self._message.lease_lost.is_set():
             return False
         if not self._is_running():
@@ -95,7 +88,7 @@ class FollowUps:
         if not self._has_deadline:
             retry.renew(now_ms() + self._timeout_ms, PAUSE_MAX_MS)
             # Once for all the messages of a try.
-            if self._job.may_start_again and now_ms() >= self._offer_ms:
+            if self._job.may_start_again and not stays and now_ms() >= self._offer_ms:
                 self._offer_ms, self._gives_way = now_ms() + PAUSE_MAX_MS / 2, self._job.offer_place()
                 self._job.gives_way |= self._gives_way
         return not self._gives_way and (not self._message.stopping.is_set() or now_ms() < since_ms + self._timeout_ms)

@@ -2,17 +2,16 @@
 
 import json
 import os
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
 from ._batch import ITEMS_MAX
 from ._errors import PlimsollError, Postponed, Reject
-from ._message import COUNTS_HEADER, Message
+from ._message import COUNTS_HEADER
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import GroupName, content, digest, is_retried, origin, unfinished_groups
+from ._repeats import GroupName, content, digest, is_first_use, is_retried, origin
 from ._retry import is_temporary
 from ._running import running
 from ._values import encode_request, to_json
@@ -21,9 +20,7 @@ from ._waits import warn
 MEMBERS_MAX = 100_000
 # The id of a member that was stored before.
 NO_ID = "0"
-# Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
-NAMED_UNFINISHED_MAX = 10
-OTHER_GROUP = "; unless another caller uses that name, give each try the same last step, and the same items in the same order"
+OTHER_GROUP = "; that group is another call's, or has ended without all its members"
 
 
 class Call:
@@ -45,7 +42,7 @@ class Call:
 class FanOut:
     """One call of `enqueue_all` with a last step. It is made where the caller runs."""
 
-    def __init__(self, queue: Operations, job: str, last: Call, name: str | None, after_commit: bool) -> None:
+    def __init__(self, queue: Operations, job: str, last: Call, name: str | None, atomic: bool, after_commit: bool) -> None:
         calls = [last]
         self._members: dict[int, range] = {}
         """By the place of each last step in `lines`: those of its members."""
@@ -58,14 +55,14 @@ class FanOut:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._after_commit = queue, running.parent(), after_commit
+        self._queue, self._parent, self._atomic, self._after_commit = queue, running.message(), atomic, after_commit
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
         step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]
         members = digest([queue.name, last_job, *(f"{len(call._members or ())} {content(call._line)}" for call in calls[1:])])
         self._name = self._key if name is None else name
         check = digest([self._name, step, members])
-        self._default, self._has_stored = None, False
+        self._default = None
         if self._parent and name is None:
             self._default = GroupName(self._parent, queue.name, [job, step], members if last._members else None)
             self._name, check = self._default.name, self._default.check
@@ -73,18 +70,15 @@ class FanOut:
 
     async def send(self, lines: Sequence[Line]) -> Published:
         """Takes `lines` as the hooks have left them, and returns the last step."""
-        name, last = self._name, None
+        name = self._name
         if self._default:
             self._default.claim()
-        (unfinished := unfinished_groups(self._parent)).add(self)
         try:
             await self._queue.require_groups()
             await self._keep_first_id()
-            group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
-            last = await self._send_last(lines[0], group, unfinished)
-            await self._send_members(lines, last)
-            unfinished.discard(self)
-            self._warn_of_doubt(last, is_put_off=False)
+            last, is_complete = await self._send_last(lines[0])
+            if not is_complete:
+                await self._send_members(lines, last)
             return last
         except BaseException as error:
             if self._default:
@@ -95,11 +89,8 @@ class FanOut:
                 raise Reject(f"its transaction is committed, but group {name!r} is not stored in full: {cause}") from cause
             if not isinstance(error, PlimsollError):
                 raise
-            if self._parent and error.status == 429 and is_temporary(error):
-                if isinstance(last, Published):
-                    self._warn_of_doubt(last, is_put_off=True)
-                age_ms = time.time() * 1_000 - self._parent.published_ms
-                raise Postponed(pause_ms(age_ms, len(lines), error.retry_after_ms or 0)) from error
+            if self._parent and error.code == "rate_limited":
+                raise Postponed(max(error.retry_after_ms or 0, 1_000)) from error
             if error.details.get("group") == "other_size":
                 error.message += OTHER_GROUP
             error.key = name
@@ -121,30 +112,31 @@ class FanOut:
             error.message += f"; a redrive would double the group of message {parent.id}, so use a named job{advice}"
             raise
 
-    async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
-        while True:
-            known = unfinished.copy()
-            if self._parent:
-                others = len(known) - 1 + (0 if self._default else NAMED_UNFINISHED_MAX)
-                group = {**group, "origin": origin(self._parent), "concurrent": others}
-            [last] = await self._publish([self._marked(line, group, None)])
-            if not isinstance(last, PlimsollError):
-                return last
-            # A call that has begun meanwhile may have looked abandoned.
-            if last.status != 400 or unfinished <= known:
-                raise last
-
-    def _warn_of_doubt(self, last: Published, is_put_off: bool) -> None:
-        """Only the program can know these cases from a skipped or a changed call."""
-        if not (self._parent and self._default):
-            return
-        if not last.duplicate and is_retried(self._parent):
-            warn(f"job {self._parent.id} runs more than once, and has begun group {last.id}; other arguments in each run would double it")
-        elif not self._has_stored and not is_put_off:
-            warn(f"job {self._parent.id} has stored group {last.id} before; if this call is not its repeat, give each a name (group=)")
+    async def _send_last(self, line: Line) -> tuple[Published, bool]:
+        """Also says whether an earlier attempt has stored the whole group, with other items."""
+        parent, group = self._parent, {"name": self._name, "size": len(self._members[0]), "check": self._check}
+        if parent:
+            # The name must outlast the group, as long as the job may be retried.
+            group |= {"origin": origin(parent), **({"parent": parent.id} if parent.queue == self._queue.name else {"keep": True})}
+        elif self._atomic:
+            # Only a group with an origin holds its members.
+            group["origin"] = self._key
+        is_own = parent and is_first_use(parent, self._queue.name, self._name, self._check)
+        [last] = await self._queue.publish_each([self._marked(line, group, None)], "last step")
+        if parent and is_own and isinstance(last, PlimsollError) and last.details.get("complete") is False:
+            warn(f"job {parent.id} has other items than before, and replaces its incomplete group {last.details['id']}")
+            [last] = await self._queue.publish_each([self._marked(line, {**group, "replace": True}, None)], "last step")
+        elif parent and self._default and isinstance(last, Published) and not last.duplicate and is_retried(parent):
+            warn(f"job {parent.id} runs more than once, and has begun group {last.id}; other arguments in each run would double it")
+        if isinstance(last, Published):
+            return last, False
+        if not (parent and is_own and last.details.get("complete")):
+            raise last
+        warn(f"job {parent.id} has other items than before, and keeps its complete group {last.details['id']}")
+        return Published(last.details["id"], True), True
 
     async def _send_members(self, lines: Sequence[Line], last: Published) -> None:
-        # Depth first, one last step at a time: those that wait take the room that their members need.
+        # Depth first, one last step at a time, so that only the latest one can lack members.
         pending = await self._missing(0, last)
         while pending:
             outer, first, places = pending.pop()
@@ -153,7 +145,7 @@ class FanOut:
                 member = f"{outer.id}:{at - first}"
                 group = {"name": f"member {member}", "size": len(self._members[at])} if at in self._members else None
                 marked.append(self._marked(lines[at], group, member))
-            for at, published in zip(places, await self._publish(marked), strict=True):
+            for at, published in zip(places, await self._queue.publish_each(marked, "member"), strict=True):
                 if isinstance(published, PlimsollError):
                     # A group that has ended can have this member only from an earlier try.
                     if published.details.get("group") != "ended" or not (outer.duplicate or published.outcome_unknown):
@@ -189,29 +181,7 @@ class FanOut:
         if member:
             fields["headers"]["plimsoll-member"] = member
             del fields["idempotency_key"]
-        return Line(encode_request(fields), self._key, line.is_delayed or bool(group))
-
-    async def _publish(self, lines: Sequence[Line]) -> list[Published | PlimsollError]:
-        # A job that waited for room would keep its place from the members that make it.
-        results = await self._queue.publish_each(lines, final_code="QUEUE_FULL" if self._parent else None)
-        refused = [at for at, one in enumerate(results) if isinstance(one, PlimsollError) and one.code == "QUEUE_FULL"]
-        if refused and self._parent and self._after_commit:
-            # This job cannot start again. Delayed messages have a limit of their own, at which it waits.
-            for at, result in zip(refused, await self._queue.publish_each([_delayed(lines[at]) for at in refused]), strict=True):
-                results[at] = result
-        self._has_stored |= any(isinstance(one, Published) and not one.duplicate for one in results)
-        return results
-
-
-def _delayed(line: Line) -> Line:
-    return line if line.is_delayed else Line(encode_request({**json.loads(line.data), "delay_ms": 1}), line.key, True)
-
-
-def _kept_for(parent: Message | None, queue: str) -> dict[str, object]:
-    """The name must outlast the group, as long as the job that makes it may be retried."""
-    return {} if not parent else {"parent": parent.id} if parent.queue == queue else {"keep": True}
-
-
-def pause_ms(age_ms: float, count: int, hint_ms: float) -> float:
-    """Each try makes all items again, so a job comes less often when it has many, or has been at it for long."""
-    return max(min(age_ms / 10, 30_000), count / 10, hint_ms, 250)
+        if self._atomic and not group and not line.is_delayed:
+            # The broker holds a member with a delay until all members are stored.
+            fields["delay_ms"] = 1
+        return Line(encode_request(fields), self._key, line.is_delayed)

@@ -18,7 +18,6 @@ from ._errors import Hold, Postponed, Reject, RetryLater, unwrapped
 from ._failure import describe, text_of, trace_of
 from ._io import caller_mailbox, log, resolve, shared_loop
 from ._message import Message, handled
-from ._running import running
 from ._values import to_json
 
 RESULT_MAX = 64 << 10
@@ -105,14 +104,11 @@ async def awaited(value: object) -> object:
 def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement | Awaiting:
     """The caller supplies a fresh context."""
     handled.set(message)
-    running.all.add(id(message))
     try:
         value = finished(route.call(message))
         return Awaiting(value) if has_loop and any(map(inspect.isawaitable, _parts(value))) else succeeded(value)
     except BaseException as error:
         return failed(error, message)
-    finally:
-        running.end(message)
 
 
 class Loop:
@@ -157,7 +153,6 @@ class Loop:
         if not begin():
             return None
         handled.set(message)
-        running.all.add(id(message))
         try:
             return succeeded(await awaited(call()))
         except BaseException as error:
@@ -165,8 +160,6 @@ class Loop:
             if isinstance(error, asyncio.CancelledError) and (self._is_cancelled or message.lease_lost.is_set()):
                 return GIVE_BACK
             return failed(error, message)
-        finally:
-            running.end(message)
 
 
 async def _awaited(value: object) -> object:

@@ -168,16 +168,18 @@ class BaseJob:
     def _call(self, positional: Sequence[object], named: Mapping[str, object]) -> Call:
         return Call(self._queue.name, self._line(positional, named))
 
-    def _bulk(self, calls: Calls, then: Call | None, group: str | None, after_commit: bool = False) -> tuple[Send, list[Line]]:
+    def _bulk(
+        self, calls: Calls, then: Call | None, group: str | None, atomic: bool, after_commit: bool = False
+    ) -> tuple[Send, list[Line]]:
         """What `enqueue_all` publishes, and how. That gives the last step if there is one, or else a list."""
         refuse_shared_key(self._options)
         if then is not None:
             if not isinstance(then, Call):
                 raise TypeError("then needs what job.call() returns")
             last = then.after(one if isinstance(one, Call) else self._call((), one) for one in calls)
-            fan_out = FanOut(self._queue, self.name, last, group, after_commit)
+            fan_out = FanOut(self._queue, self.name, last, group, atomic, after_commit)
             return fan_out.send, fan_out.lines
-        if group is not None:
+        if group is not None or atomic:
             raise TypeError("a group needs a last step as then")
         lines = []
         for one in calls:

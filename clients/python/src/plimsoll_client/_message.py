@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -51,6 +52,7 @@ class Event(threading.Event):
 
     def __init__(self, stopping: threading.Event | None = None) -> None:
         super().__init__()
+        self.pid = os.getpid()
         if stopping:
             self._stopping = stopping
 

@@ -13,7 +13,7 @@ from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher, IsFinal, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError, Postponed
-from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, needs_receipt, publishing_job, within
+from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, publishing_job, within
 from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
 from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
@@ -371,7 +371,8 @@ class Operations:
                 raise error
         return [result for result in results if isinstance(result, Published)]
 
-    async def publish_each(self, lines: Sequence[Line], final_code: str | None = None) -> list[Published | PlimsollError]:
+    async def publish_each(self, lines: Sequence[Line], role: str = "") -> list[Published | PlimsollError]:
+        """Each `role` in a group meets other limits, so it has its own batcher."""
         if lines and lines[0].is_unique:
             await self.require_unique_key()
         outcomes: dict[int, Any] = {}
@@ -384,9 +385,9 @@ class Operations:
                 kinds.setdefault(line.is_delayed, []).append(index)
         failing_since_ms = None
         for is_delayed, indexes in sorted(kinds.items()):
-            key = self.name, is_delayed, bool(self._defaults), final_code
+            key = self.name, is_delayed, bool(self._defaults), role
             begun_ms = now_ms()
-            results = await self._submit(key, [lines[index].data for index in indexes], failing_since_ms, final_code)
+            results = await self._submit(key, [lines[index].data for index in indexes], failing_since_ms, bool(role))
             outcomes.update(zip(indexes, results, strict=True))
             if isinstance(results[-1], PlimsollError) and is_temporary(results[-1]):
                 failing_since_ms = max(begun_ms, now_ms() - self._client._timeout_ms)
@@ -394,30 +395,30 @@ class Operations:
             await self.compare_once()
         return [_published(line, outcomes[index]) for index, line in enumerate(lines)]
 
-    async def _submit(self, key: object, data: list[bytes], start_ms: float | None, final_code: str | None) -> list[Any]:
+    async def _submit(self, key: object, data: list[bytes], start_ms: float | None, is_group: bool) -> list[Any]:
         shared = self._client._shared.get()
         if not (found := publishing_job(shared.transport.urls)):
-            return await self._publisher(key, self._send_lines, lambda error, _: error.code == final_code).submit(data, start_ms)
+            return await self._publisher(key, self._send_lines, lambda *_: False).submit(data, start_ms)
         message, job = found
         # A call follows those that are under way, to keep their order.
         has_own, has_common = ((_sharers(), (key, owner)) in shared.batchers for owner in (job, "jobs"))
         if has_own or (now_ms() < shared.shows_receipts_until_ms and not has_common):
-            results = await self._follow_ups(key, message, job, final_code).submit(data, start_ms)
+            results = await self._follow_ups(key, message, job, is_group).submit(data, start_ms)
         else:
             # Jobs share a batcher apart from other callers, whose refused publishes would hold them up.
             results = await self._publisher((key, "jobs"), self._send_lines, lambda error, _: lacks_room(error)).submit(data, start_ms)
-            if refused := [at for at, one in enumerate(results) if needs_receipt(one, final_code)]:
+            if refused := [at for at, one in enumerate(results) if lacks_room(one)]:
                 shared.shows_receipts_until_ms = now_ms() + SHOW_MS
-                again = await self._follow_ups(key, message, job, final_code).submit([data[at] for at in refused], start_ms)
+                again = await self._follow_ups(key, message, job, is_group).submit([data[at] for at in refused], start_ms)
                 for at, result in zip(refused, again, strict=True):
                     results[at] = _after_unknown(result) if results[at].outcome_unknown else result
         if message.stopping.is_set() and not self._client._has_deadline:
             for error in results:
-                if lacks_room(error) and error.code != final_code:
+                if lacks_room(error):
                     raise Postponed(PAUSE_MAX_MS) from error
         return results
 
-    def _follow_ups(self, key: object, message: Message, job: RunningJob, final_code: str | None) -> Batcher:
+    def _follow_ups(self, key: object, message: Message, job: RunningJob, is_group: bool) -> Batcher:
         own = FollowUps(message, job, self._client._timeout_ms, self._client._has_deadline)
 
         async def send(lines: Sequence[bytes], retry: Retry) -> Reply:
@@ -427,7 +428,9 @@ class Operations:
             return reply
 
         def is_final(error: PlimsollError, retry: Retry) -> bool:
-            return error.code == final_code or (lacks_room(error) and not own.wait(retry))
+            # Other workers must make this room, and then the whole group is admitted.
+            stays = is_group and self.name not in job.served and str(error.details.get("setting")).startswith("max_")
+            return lacks_room(error) and not own.wait(retry, stays)
 
         return self._publisher((key, job), send, is_final, own.end_wait)
 

@@ -5,8 +5,10 @@ import functools
 import hashlib
 import itertools
 import json
+import threading
 from collections.abc import Sequence
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from ._errors import Reject
 from ._message import Message
@@ -16,6 +18,8 @@ from ._values import encode_request, to_json
 from ._waits import warn
 
 TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
+# What each attempt has published, by its `lease_lost`. Each change is atomic, for a job with threads.
+_attempts: WeakKeyDictionary[threading.Event, dict[str, Any]] = WeakKeyDictionary()
 
 
 class Bulk:
@@ -28,7 +32,7 @@ class Bulk:
         self._queue, self._parent, self._was_sent = queue, parent, False
         # Before 0.3.0 a broker's time of publishing can differ between deliveries.
         name = digest([parent.id, parent.queue, hashlib.sha256(parent.payload).hexdigest(), queue.name, *map(content, lines)])
-        self._name = name, next(_calls(parent).setdefault(name, itertools.count()))
+        self._name = name, next(_attempts.setdefault(parent.lease_lost, {}).setdefault(name, itertools.count()))
 
     async def send(self, lines: Sequence[Line]) -> list[Published]:
         repeats: list[int] = []
@@ -54,10 +58,13 @@ class Bulk:
 
 
 class GroupName:
-    """The name follows from the last step, and the check from the members. The broker refuses a retry that changes one of them."""
+    """The name follows from the last step. The check follows from the members.
+
+    Both must stay as they are between releases, or a retry after an upgrade would not find its group.
+    """
 
     def __init__(self, parent: Message, queue: str, last: object, members: str | None) -> None:
-        self._calls = _calls(parent)
+        self._calls = _attempts.setdefault(parent.lease_lost, {})
         name = digest([origin(parent), queue, last])
         self.name = f"{name}-{self._rank(name, members)}"
         self.check = digest([members, self._rank(members, name)] if members else name)
@@ -77,15 +84,9 @@ class GroupName:
         return list(dict.fromkeys(seen)).index(own)
 
 
-def _calls(parent: Message) -> dict[str, Any]:
-    """What the attempt has published. Each change is atomic, for a job with threads."""
-    calls: dict[str, Any] = vars(parent.lease_lost).setdefault("_calls", {})
-    return calls
-
-
-def unfinished_groups(parent: Message | None) -> set[object]:
-    """The calls that the attempt has begun, and that have not succeeded."""
-    return _calls(parent).setdefault("unfinished", set()) if parent else set()
+def is_first_use(parent: Message, queue: str, name: str, check: int) -> bool:
+    """False if this attempt has given the name to another group, which the call must neither take nor replace."""
+    return bool(_attempts.setdefault(parent.lease_lost, {}).setdefault(digest([queue, name]), check) == check)
 
 
 def origin(parent: Message) -> str:

@@ -26,8 +26,8 @@ class OnCommit(Generic[P]):
     def enqueue(self, /, *positional: P.args, **named: P.kwargs) -> None:
         self._defer(self._job._queue.publish, self._job._line(positional, named))
 
-    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> None:
-        self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group, after_commit=True))
+    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None, atomic: bool = False) -> None:
+        self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group, atomic, after_commit=True))
 
     def _defer(self, publish: Callable[..., object], *written: object) -> None:
         def after_commit() -> None:

@@ -1,0 +1,32 @@
+"""The application of test_changing_query.py. app_newsletter.mjs is its twin."""
+
+import os
+import signal
+
+from jobs import note, queues
+from plimsoll_client import Client, current_message
+
+jobs = Client().job_queue(queues()[0], max_queue_depth=100, retry_delay_ms=500)
+
+
+@jobs.job
+def mail(subscriber: int, text: str = "") -> None:
+    note("mail", subscriber)
+
+
+@jobs.job
+def report() -> None:
+    note("report", 0)
+
+
+@jobs.job
+def newsletter(count: int) -> None:
+    attempt = current_message().attempts
+    note("run", attempt)
+    # Before each attempt one person has left, and one has come.
+    rows: list[dict[str, object]] = [{"subscriber": number} for number in range(attempt, attempt + count)]
+    if attempt == 1:
+        rows[-1]["text"] = "too long" * 40_000
+    mail.enqueue_all(rows, then=report.call(), atomic=True)
+    if attempt == 2:
+        os.kill(os.getpid(), signal.SIGKILL)
