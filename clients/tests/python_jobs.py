@@ -239,6 +239,13 @@ class Jobs(Case):
         with self.assertLogs("plimsoll_client"):
             keyed.job(name="a")(lambda: None), keyed.job(name="b")(lambda: None)
 
+    def test_a_worker_with_a_unique_job_logs_a_setting_that_differs_once(self):
+        self.ask("PUT", max_attempts=7, retry_delay_ms=1)
+        self.jobs.job(name="a", unique=True)(lambda: None)
+        with self.assertLogs("plimsoll_client") as logs:
+            self.work()
+        self.assertEqual(["has max_attempts 7" in line for line in logs.output], [True])
+
     def test_the_fakes_schedules_follow_a_frozen_clock(self):
         runs = []
         self.jobs.job(name="a")(lambda: runs.append((int(current_message().headers["plimsoll-due-ms"]), threading.get_ident())))

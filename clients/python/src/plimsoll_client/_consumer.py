@@ -128,9 +128,10 @@ class Consumer:
         queue = self._plan.queue
         while True:
             try:
+                current = await queue.create_if_missing()
                 if UNIQUE_PART in queue.settings.get("unique_key", ()):
-                    await queue.require_unique_key()
-                return await queue.create_if_missing()
+                    await queue.require_unique_key(current)
+                return current
             except PlimsollError as error:
                 if not is_temporary(error):
                     raise

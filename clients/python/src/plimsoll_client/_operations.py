@@ -200,10 +200,10 @@ class Operations:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
         return await self.declare({})
 
-    async def require_unique_key(self) -> None:
+    async def require_unique_key(self, current: Mapping[str, Any] | None = None) -> None:
         """Adds the key to a queue that has none. It affects only unique jobs. The broker refuses to replace another key."""
         known = self._client._shared.get().unique
-        if self.name not in known and UNIQUE_PART not in (await self.create_if_missing()).get("unique_key", ()):
+        if self.name not in known and UNIQUE_PART not in (current or await self.create_if_missing()).get("unique_key", ()):
             try:
                 await self.update({"unique_key": self.settings["unique_key"]})
             except PlimsollError as error:
