@@ -67,6 +67,7 @@ interface Group {
   replace?: boolean
   /** Its last member was acknowledged after its last step had got earlier counts. */
   isMended?: boolean
+  wasComplete?: boolean
   deadlineMs: number
   members: Map<string, Stored>
   repeats: Group[]
@@ -358,8 +359,9 @@ export class FakeQueue {
   }
 }
 
+/** The answer is remembered, because each request asks once for each member of an atomic group. */
 function isComplete({ group }: Stored): boolean {
-  return !group || (group.members.size === group.size && [...group.members.values()].every(isComplete))
+  return !group || (group.wasComplete ||= group.members.size === group.size && [...group.members.values()].every(isComplete))
 }
 
 function counts({ size, members }: Group): GroupCounts {

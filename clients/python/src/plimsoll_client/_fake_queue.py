@@ -58,9 +58,13 @@ class Group:
     repeats: list[Fields] = field(default_factory=list)
     is_mended: bool = False
     """Its last member was acknowledged after its last step had got earlier counts."""
+    was_complete: bool = False
 
     def is_complete(self) -> bool:
-        return len(self.members) == self.declared["size"] and all(one.group.is_complete() for one in self.members.values() if one.group)
+        """The answer is remembered, because each request asks once for each member of an atomic group."""
+        if not self.was_complete and len(self.members) == self.declared["size"]:
+            self.was_complete = all(one.group.is_complete() for one in self.members.values() if one.group)
+        return self.was_complete
 
     def counts(self) -> dict[str, int]:
         ended = Counter(one.state == "acked" for one in self.members.values() if not one.is_unfinished())
