@@ -265,17 +265,13 @@ export class Operations {
     let result =
       size > LINE_MAX
         ? new PlimsollError('BODY_TOO_LARGE', `the encoded message has more than ${LINE_MAX} bytes`, 413)
-        : await (job ? this.#addForJob(job, kind, line, size) : this.#add(kind, line, size))
+        : await (job ? this.#addForJob(job, kind, line, size) : this.#publisher(this.#key(kind), {}).add(line.text, size))
     while (job && this.#outlasts(result)) result = afterTry(result.outcomeUnknown, await this.#addForJob(job, kind, line, size))
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
     if (!this.#isCompared) await this.compare()
     const { id, duplicate, resent } = result as Published & { resent?: true }
     if (duplicate && !resent) line.onRepeat?.()
     return { id, duplicate }
-  }
-
-  #add(kind: string, { text }: Line, size: number): Promise<unknown> {
-    return this.#publisher(this.#key(kind), {}).add(text, size)
   }
 
   async #addForJob(job: RunningJob, kind: string, { text, role }: Line, size: number): Promise<unknown> {

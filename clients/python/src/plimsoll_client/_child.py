@@ -21,8 +21,7 @@ from ._command import load
 from ._consumer import Plan
 from ._follow_ups import RunningJob
 from ._handler import ACK, Awaiting, Settlement, awaited, call_in_thread, failed, succeeded
-from ._message import Event, Message
-from ._running import running
+from ._message import Event, Message, Running
 from ._signals import ignore_signals
 
 PROGRESS_SECONDS = 0.1
@@ -120,9 +119,9 @@ def _serve(channel: int, plans: dict[str, Plan], stopping: Event) -> None:
                     return
                 order = marshal.loads(reader.read(length))
             receipt, fields = order
-            running.only = message = Message(**fields, lease_lost=reports.begin(Event(stopping), receipt, plans))
+            Running.only = message = Message(**fields, lease_lost=reports.begin(Event(stopping), receipt, plans))
             done = contextvars.copy_context().run(_run, plans[message.queue], message, loop)
-            running.only = None
+            Running.only = None
             # A later job may get this process killed.
             with suppress(Exception):
                 sys.stdout.flush()

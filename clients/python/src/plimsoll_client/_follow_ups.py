@@ -6,11 +6,10 @@ from typing import Any, TypeGuard, TypeVar
 from urllib.parse import SplitResult, quote
 
 from ._errors import PlimsollError
-from ._message import Message, handled
+from ._message import Message, Running, handled
 from ._places import Places
 from ._process import now_ms
-from ._retry import Retry, is_outage
-from ._running import running
+from ._retry import Retry
 
 # So long after a refusal, jobs show their receipts with the first try.
 SHOW_MS = 5_000
@@ -42,17 +41,11 @@ def lacks_room(outcome: object) -> TypeGuard[PlimsollError]:
 
 def publishing_job(urls: frozenset[SplitResult]) -> tuple[Message, RunningJob] | None:
     """The caller's job, if that came from the broker with these addresses."""
-    if not (message := running.message()):
+    if not (message := Running.message()):
         return None
     state = vars(message.lease_lost)
     job, source = state.get("job"), state.get("source")
     return (message, job) if job and source and urls & source.transport.urls else None
-
-
-def job_outlasts(outcome: object, urls: frozenset[SplitResult]) -> bool:
-    """Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait."""
-    found = isinstance(outcome, PlimsollError) and is_outage(outcome) and publishing_job(urls)
-    return bool(found and not found[0].lease_lost.is_set() and not found[0].stopping.is_set())
 
 
 def within(message: Message | None, send: Callable[[A], Coroutine[Any, Any, T]]) -> Callable[[A], Coroutine[Any, Any, T]]:

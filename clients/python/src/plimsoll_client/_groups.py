@@ -8,12 +8,11 @@ from typing import Any
 
 from ._batch import ITEMS_MAX
 from ._errors import PlimsollError, Postponed, Reject
-from ._message import COUNTS_HEADER
+from ._message import COUNTS_HEADER, Running
 from ._operations import Operations, Published
 from ._options import Line
 from ._repeats import GroupName, content, digest, is_first_use, is_retried, origin
 from ._retry import is_temporary
-from ._running import running
 from ._values import encode_request, to_json
 from ._waits import warn
 
@@ -55,7 +54,7 @@ class FanOut:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._atomic, self._after_commit = queue, running.message(), atomic, after_commit
+        self._queue, self._parent, self._atomic, self._after_commit = queue, Running.message(), atomic, after_commit
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
         step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]

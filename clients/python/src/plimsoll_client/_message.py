@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, TypedDict
+from typing import Any, ClassVar, TypedDict
 
 from ._io import write_warning
 from ._values import to_json
@@ -130,6 +130,17 @@ class Message:
 
 
 handled: ContextVar[Message] = ContextVar("plimsoll_message")
+
+
+class Running:
+    only: ClassVar[Message | None] = None
+    """The job of a worker's child, which all its threads work for."""
+
+    @classmethod
+    def message(cls) -> Message | None:
+        message = handled.get(None) or cls.only
+        # A fork has the context of the job that made its pool, which may since serve others.
+        return message if message and vars(message.lease_lost).get("pid") == os.getpid() else None
 
 
 def current_message() -> Message:

@@ -13,14 +13,14 @@ from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher, IsFinal, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError, Postponed
-from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, job_outlasts, lacks_room, publishing_job, within
+from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, publishing_job, within
 from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
 from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
 from ._message import Event, Message, handled, read_message
 from ._options import UNIQUE_PART, Line, write_settings
 from ._process import PerProcess, now_ms
-from ._retry import Retry, is_temporary
+from ._retry import Retry, is_outage, is_temporary
 from ._transport import Lane, Reply, Request, Transport
 from ._urls import parse_urls
 from ._values import Duration, encode_request, request_fields, time_limit
@@ -174,7 +174,9 @@ class Operations:
                 retry.renew(now_ms() + self._client._timeout_ms, PAUSE_MAX_MS)
 
     def _outlasts(self, outcome: object) -> bool:
-        return not self._client._has_deadline and job_outlasts(outcome, self.transport.urls)
+        """Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait."""
+        found = isinstance(outcome, PlimsollError) and is_outage(outcome) and publishing_job(self.transport.urls)
+        return bool(found and not self._client._has_deadline and not found[0].lease_lost.is_set() and not found[0].stopping.is_set())
 
     async def declare(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the queue's settings."""
