@@ -16,8 +16,9 @@ from limited import MIB, Client, Limited
 from pika import spec  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
 MINUTES = float(os.environ.get("MINUTES", "60"))
-# A round takes at least so long. The bounded lists of expired tokens, traces and audit entries are full after 2,000 rounds.
-ROUND_SECONDS = 0.25
+# The pace must be steady, because the broker remembers keys and results for a time. The bounded lists of expired tokens, traces and audit
+# entries are full after 2,000 rounds.
+ROUND_SECONDS = 0.5
 
 
 class Churn(unittest.TestCase):
@@ -95,8 +96,10 @@ class Churn(unittest.TestCase):
         admin = self.enterContext(closing(Client(self.limited)))
         self.declare(admin, "lasting")
         tenths: list[list[float]] = [[] for _ in range(10)]
+        due = begun
         for number in itertools.count():
-            time.sleep(max(begun + number * ROUND_SECONDS - time.monotonic(), 0))
+            time.sleep(max(due - time.monotonic(), 0))
+            due = time.monotonic() + ROUND_SECONDS
             tenth = int((time.monotonic() - begun) / MINUTES / 6)
             if tenth >= len(tenths):
                 break
