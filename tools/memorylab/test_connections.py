@@ -70,6 +70,20 @@ class Connections(unittest.TestCase):
             with self.subTest(kind):
                 self.assertLess((heap_beyond_charges() - before) / 200, 2_000)
 
+    def test_idle_connections_make_room(self):
+        node = self.limited.nodes[0]
+
+        def is_admitted():
+            with suppress(OSError):
+                connection = self.enterContext(socket.create_connection(("127.0.0.1", int(node.url.rpartition(":")[2]))))
+                connection.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                return b"200 OK" in connection.recv(100)
+
+        self.assertFalse(all(is_admitted() for _ in range(3_500)))
+        self.assertIn("no memory for another connection", node.program.log())
+        # The ordinary timer would close them after 60 s.
+        until(lambda: time.sleep(0.5) or all(is_admitted() for _ in range(100)), 30)
+
     def test_publishers(self):
         self.leak(self.limited.amqp_port, LOGIN + method(1, Confirm.Select()) + PUBLISH)
 

@@ -6,6 +6,7 @@ use super::common::Common;
 use super::error::{Code, Problem};
 use super::handlers::{self, Call};
 use super::link::Link;
+use super::options::Timers;
 use super::route::{self, Endpoint, Found};
 use super::watch::{Peer, Running};
 use super::{host, legacy, management, pages, path};
@@ -75,6 +76,16 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) fn new(common: Common) -> Self {
         Self { common: Arc::new(common), front: OnceLock::new(), opened: Notify::new() }
+    }
+
+    /// While memory for connections is short, idle ones end early. Otherwise leaked ones would lock out workers and probes.
+    pub(super) fn by_memory(&self, timers: &Timers) -> Timers {
+        let is_short =
+            |front: &Arc<Front>| !front.service.memory_account().admits_connection(false);
+        match self.front.get().is_some_and(is_short) {
+            true => Timers { idle: timers.idle.min(Duration::from_secs(1)), ..*timers },
+            false => *timers,
+        }
     }
 
     /// The broker has started: requests go to it from now on.

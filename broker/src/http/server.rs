@@ -326,9 +326,11 @@ fn is_of_connection(error: &io::Error) -> bool {
 }
 
 /// What a connection is told that finds no place.
-fn full() -> String {
+fn full(lacks_memory: bool) -> String {
     let status = "503 Service Unavailable\r\nRetry-After: 1";
-    link::last_word(status, "CONNECTIONS_FULL", "too many connections; try again later")
+    let why =
+        if lacks_memory { "no memory for another connection" } else { "too many connections" };
+    link::last_word(status, "CONNECTIONS_FULL", &format!("{why}; try again later"))
 }
 
 async fn accept(
@@ -340,6 +342,7 @@ async fn accept(
     let builder = Arc::new(builder(&options));
     let mut connections = JoinSet::new();
     let (mut port, mut failing) = (Port::Open(listener), false);
+    let mut next_warning = Instant::now();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -369,9 +372,17 @@ async fn accept(
             // Lets that connection close before more descriptors are taken.
             tokio::task::yield_now().await;
         } else if count > options.connections || entry.common.connections.lack_memory() {
+            let lacks_memory = count <= options.connections;
+            if lacks_memory && Instant::now() >= next_warning {
+                next_warning = Instant::now() + Duration::from_secs(10);
+                tracing::warn!(
+                    connections = count,
+                    "no memory for another connection; closing idle ones"
+                );
+            }
             // Best effort: a fresh connection takes so little.
             if listen.tls.is_none() {
-                let _ = stream.try_write(full().as_bytes());
+                let _ = stream.try_write(full(lacks_memory).as_bytes());
             }
             continue;
         }
@@ -475,7 +486,7 @@ pub(super) async fn serve(
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = &mut check => match peer.verdict(timers) {
+            () = &mut check => match peer.verdict(&entry.by_memory(timers)) {
                 Verdict::Keep => {}
                 Verdict::Cut => return,
                 Verdict::End => match ends {

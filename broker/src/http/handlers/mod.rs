@@ -119,7 +119,8 @@ impl Call<'_> {
         let problem = Problem::from(Fault::Unavailable(why.into()));
         let close = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("close"))]);
         let headers = (self.parts.version < Version::HTTP_2).then(|| Box::new(close));
-        Err(Problem { headers, ..problem })
+        // A line in the log for each would flood it.
+        Err(Problem { headers, orderly: true, ..problem })
     }
 
     fn throttle(&self) -> Result<&QueueName, Problem> {
