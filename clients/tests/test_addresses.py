@@ -146,7 +146,8 @@ class Addresses(Case):
         # The demo ends its nodes, and waits for them.
         self.addCleanup(demo.exit_code)
         self.addCleanup(demo.process.terminate)
-        nodes = [demo.event() for _ in range(3)]
+        # Three unoptimised nodes start slowly beside the other suites.
+        nodes = [demo.event(180) for _ in range(3)]
         # In an orderly stop they would take seconds to hand their shards over.
         for node in nodes[1:]:
             self.addCleanup(os.kill, node["pid"], signal.SIGKILL)

@@ -146,14 +146,14 @@ class Program:
                 self._lines.put(line.decode())
         self._lines.put(None)
 
-    def line(self) -> str:
+    def line(self, seconds: float = DEADLINE_SECONDS) -> str:
         with suppress(queue.Empty):
-            if line := self._lines.get(timeout=DEADLINE_SECONDS):
+            if line := self._lines.get(timeout=seconds):
                 return line
         raise AssertionError(f"the program printed nothing more; its log ends with:\n{self.log()[-2000:]}")
 
-    def event(self) -> Any:
-        return json.loads(self.line())
+    def event(self, seconds: float = DEADLINE_SECONDS) -> Any:
+        return json.loads(self.line(seconds))
 
     def log(self) -> str:
         return Path(self._log.name).read_text(errors="replace")
