@@ -15,6 +15,7 @@ BODY = 100_000
 LOGIN = OPEN.replace(*(method(0, Connection.TuneOk(channels, size, 0)) for channels, size in ((10, 4_096), (100, 131_072))))
 PUBLISH = method(1, Basic.Publish(routing_key="jobs")) + frame(2, 1, struct.pack(">HHQH", 60, 0, BODY, 0)) + frame(3, 1, bytes(BODY))
 STREAM = b'POST /api/v1/queue/jobs/stream HTTP/1.1\r\nHost: localhost\r\nContent-Length: 15\r\n\r\n{"credit":1000}'
+RECEIVE = b'POST /api/v1/queue/jobs/receive HTTP/1.1\r\nHost: localhost\r\nContent-Length: 17\r\n\r\n{"wait_ms":20000}'
 
 
 class Connections(unittest.TestCase):
@@ -60,7 +61,7 @@ class Connections(unittest.TestCase):
             "channels": (self.limited.amqp_port, LOGIN + channels),
             "consumers": (self.limited.amqp_port, LOGIN + method(1, Basic.Consume(queue="jobs"))),
             "streams": (http_port, STREAM),
-            "receives": (http_port, STREAM.replace(b"stream", b"receive").replace(b"15", b"17").replace(b'"credit":1000', b'"wait_ms":20000')),
+            "receives": (http_port, RECEIVE),
         }
         for kind, (port, request) in kinds.items():
             before = heap_beyond_charges()
