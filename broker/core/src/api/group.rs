@@ -1,14 +1,17 @@
 //! The headers that make a message the follower or a member of a group.
 
-use super::{Fault, HEADERS_MAX, KEY_MAX, NewMessage, Seq, StoredMessage};
+use super::{DeadLetter, Fault, HEADERS_MAX, KEY_MAX, NewMessage, QueueId, Seq, StoredMessage};
 use crate::name::QueueName;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
+use std::str::FromStr;
 
 const FOLLOWER: &str = "plimsoll-group";
 const MEMBER: &str = "plimsoll-member";
-/// What [`MEMBER`] said, in a dead letter. It belongs to no group any more, but a search for the group's members finds it.
+/// What [`MEMBER`] said, in a dead letter. A search for the group's members finds it, and a redrive makes it a member again.
 const PAST_MEMBER: &str = "plimsoll-ended-member";
+/// In a member or follower that a redrive moves: the number of the queue in which it died, and its id there.
+const RETURNED: &str = "plimsoll-returned";
 /// In what is delivered or shown, and in a follower that has left its group's queue.
 pub(crate) const COUNTS: &str = "plimsoll-group-counts";
 /// The same in a dead letter, whose consumer is no last step. Both names have one length, so either fits.
@@ -98,7 +101,44 @@ pub(crate) fn of_member(name: &str, value: &str) -> Option<Seq> {
 }
 
 pub(crate) fn is_role((name, _): &(String, String)) -> bool {
-    name == FOLLOWER || name == MEMBER
+    name == FOLLOWER || name == MEMBER || name == RETURNED
+}
+
+/// The name of the group that goes on for this one when its follower has come back.
+pub(crate) const fn returned_name(id: Seq) -> Name {
+    [1, id.0]
+}
+
+fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
+    text.split_once(':').and_then(|(first, second)| first.parse().ok().zip(second.parse().ok()))
+}
+
+/// Only a redrive may say that a message has returned.
+pub(crate) fn drop_claimed_return(message: &mut NewMessage) {
+    message.headers.retain(|(name, _)| name != RETURNED);
+}
+
+/// Gives a message that a redrive has moved to `queue` those of its roles back that its groups there still need.
+pub(crate) fn rejoin(
+    copy: &mut NewMessage,
+    queue: QueueId,
+    misses_member: impl Fn((Seq, usize)) -> bool,
+    size_if_away: impl Fn(Seq) -> Option<usize>,
+) {
+    let origin = header(copy, RETURNED).and_then(pair::<u64, Seq>);
+    let member = header(copy, PAST_MEMBER).and_then(pair);
+    copy.headers.retain(|header| !is_role(header) && header.0 != PAST_MEMBER);
+    let Some((_, id)) = origin.filter(|(died_in, _)| *died_in == queue.0) else { return };
+    if let Some((group, index)) = member.filter(|member| misses_member(*member)) {
+        add_once(copy, MEMBER, format!("{group}:{index}"));
+    }
+    if let Some(size) = size_if_away(id) {
+        // These two are no longer than the headers that they replace.
+        copy.headers.retain(|(name, _)| name != COUNTS);
+        add_once(copy, FOLLOWER, format!(r#"{{"name":"returned","size":{size}}}"#));
+        add_once(copy, RETURNED, format!("{}:{id}", queue.0));
+        copy.delay_ms = DEADLINE_MS;
+    }
 }
 
 /// Gives a message that was read again the headers of groups that its delivery has.
@@ -121,15 +161,18 @@ pub(crate) fn unknown_counts(message: &NewMessage) -> Option<String> {
     Some(format!(r#"{{"acked":0,"failed":0,"open":{size}}}"#))
 }
 
-/// Gives a message that moves to another queue what it takes along.
+/// Gives a message that moves to another queue what it takes along. `redriven` is what made it a dead letter until now.
 pub(crate) fn prepare_move(
     message: &mut StoredMessage,
     from: &QueueName,
     has_groups: bool,
     counts: Option<String>,
+    redriven: Option<&DeadLetter>,
 ) {
     let copy = &mut message.content;
-    copy.headers.retain(|(name, _)| name != PAST_MEMBER);
+    let had_role = header(copy, PAST_MEMBER).or(header(copy, FINAL_COUNTS)).is_some();
+    copy.headers
+        .retain(|(name, _)| name != RETURNED && (name != PAST_MEMBER || redriven.is_some()));
     if let Some(member) = header(copy, MEMBER).filter(|_| copy.dead_letter.is_some()) {
         let member = member.to_owned();
         add_once(copy, PAST_MEMBER, member);
@@ -138,6 +181,9 @@ pub(crate) fn prepare_move(
     if let Some(counts) = counts.or_else(|| unknown_counts(copy)).or(kept.map(|of| of.1)) {
         copy.headers.retain(|of| !is_role(of));
         add_once(copy, if copy.dead_letter.is_some() { FINAL_COUNTS } else { COUNTS }, counts);
+    }
+    if let Some(letter) = redriven.filter(|_| had_role) {
+        add_once(copy, RETURNED, format!("{}:{}", letter.queue.0, letter.seq));
     }
     keep_first_id(message, from, has_groups);
 }
@@ -188,11 +234,15 @@ impl Role {
                 .map_err(|why| invalid(FOLLOWER, &why))
         });
         let member = header(message, MEMBER).map(|text| {
-            text.split_once(':')
-                .and_then(|(id, index)| id.parse().ok().zip(index.parse().ok()))
+            pair(text)
                 .ok_or_else(|| invalid(MEMBER, "expected a group's id and an index, as in 17:0"))
         });
-        let role = follower.transpose()?.unwrap_or_default();
+        let mut role = follower.transpose()?.unwrap_or_default();
+        if let Some(group) = &mut role.follower
+            && let Some((_, id)) = header(message, RETURNED).and_then(pair::<u64, Seq>)
+        {
+            group.name = returned_name(id);
+        }
         Ok(Self { member: member.transpose()?, ..role })
     }
 

@@ -34,7 +34,9 @@ impl Queue {
 
     /// Dead messages that can be moved, by number. One that cannot be read stays where it is.
     pub fn movable(&self) -> impl Iterator<Item = (DeliveryId, Dead)> {
-        let dead = self.dead(None).filter(|dead| dead.reason != DeadReason::Unreadable);
+        let dead = self.dead(None).filter(|dead| {
+            dead.reason != DeadReason::Unreadable && !self.stays_for_members(dead.seq)
+        });
         dead.filter_map(|dead| Some((self.last_delivery(dead.place)?, dead)))
     }
 

@@ -1,6 +1,7 @@
 //! Groups: followers and their members.
 
 mod retries;
+mod returns;
 mod room;
 
 use crate::backup::{restore, save, serve};
@@ -86,6 +87,24 @@ async fn work(scene: &Scene, verb: Verb, max: usize) -> Vec<Delivered> {
     let got = scene.take(max).await;
     scene.settle(verb, &got).await;
     got
+}
+
+async fn start_from_snapshot(scene: &mut Scene) {
+    let (node, log) = scene.open("broker/events/01").await;
+    let frame = Frame { boot: 1, now_ms: 0, wall_ms: 0 };
+    let mut replay =
+        Replay::new([1, 2].map(|id| (QueueId(id), QueueSettings::default())).into(), frame);
+    let mut reader = log.read_from(log.head()).unwrap();
+    while let Some(record) = reader.next().unwrap() {
+        replay.take(Entry::decode(&record.payload).unwrap()).unwrap();
+    }
+    for entry in Entry::snapshot(replay.finish().snapshot()) {
+        let mut bytes = Vec::new();
+        entry.encode(&mut bytes);
+        log.publish(WriteClass::Acknowledge, &[NewRecord::new(&bytes)]).unwrap();
+    }
+    scene.crash().await;
+    drop(node);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -329,20 +348,7 @@ async fn a_snapshot_has_all_that_the_events_say_of_a_group() {
     scene.broker.cancel(&scene.queue, Seq(1)).await.unwrap();
     work(&scene, Verb::Ack, 2).await;
     work(&scene, Verb::Reject, 1).await;
-    let (node, log) = scene.open("broker/events/01").await;
-    let frame = Frame { boot: 1, now_ms: 0, wall_ms: 0 };
-    let mut replay = Replay::new([(QueueId(1), QueueSettings::default())].into(), frame);
-    let mut reader = log.read_from(log.head()).unwrap();
-    while let Some(record) = reader.next().unwrap() {
-        replay.take(Entry::decode(&record.payload).unwrap()).unwrap();
-    }
-    for entry in Entry::snapshot(replay.finish().snapshot()) {
-        let mut bytes = Vec::new();
-        entry.encode(&mut bytes);
-        log.publish(WriteClass::Acknowledge, &[NewRecord::new(&bytes)]).unwrap();
-    }
-    scene.crash().await;
-    drop(node);
+    start_from_snapshot(&mut scene).await;
     assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1");
     assert_eq!(counts(&scene.take(9).await), [2, 1, 0]);
     assert_eq!(

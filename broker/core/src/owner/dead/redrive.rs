@@ -222,7 +222,13 @@ fn movable(
     }
     let item = loaded.item();
     let letter = loaded.message.content.dead_letter.take();
-    crate::api::group::prepare_move(&mut loaded.message, name, sources.has_groups, counts);
+    crate::api::group::prepare_move(
+        &mut loaded.message,
+        name,
+        sources.has_groups,
+        counts,
+        letter.as_deref(),
+    );
     let (seq, mut copy) = (loaded.message.seq, loaded.message.content);
     let died_in = if departure.is_dead { None } else { Some(letter?.name) };
     // It starts anew: its key was for its first publisher, and its times are over.

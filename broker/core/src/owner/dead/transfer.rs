@@ -250,7 +250,13 @@ fn copies(
         // It has waited for its time.
         copy.delay_ms = 0;
         copy.dead_letter = Some(Box::new(letter));
-        crate::api::group::prepare_move(&mut loaded.message, &from, sources.has_groups, counts);
+        crate::api::group::prepare_move(
+            &mut loaded.message,
+            &from,
+            sources.has_groups,
+            counts,
+            None,
+        );
         taken.push((id, loaded.message.content));
     }
     Ok((taken, lost))

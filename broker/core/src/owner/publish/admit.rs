@@ -66,9 +66,10 @@ impl Publishes {
         let mut refused = Vec::new();
         if let Some(runtime) = runtime
             && messages.iter().any(|of| of.headers.iter().any(is_role))
+            && let Some(state) = shard.state.queue(queue)
         {
             hashes.clear();
-            refused = groups::prepare(runtime, &mut messages);
+            refused = groups::prepare(runtime, state, &mut messages);
         }
         // All messages of an ordering key must go to one log, whoever publishes them.
         if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {

@@ -4,12 +4,16 @@
 
 use super::capacity::{Capacity, MARGIN};
 use super::job::{Chunk, Job, Part};
+use super::prefix_bytes::is_moving;
 use super::{Publishes, Sink, Stop, full_fault};
-use crate::api::group::{COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, is_role, tenant_of};
+use crate::api::group::{
+    COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, drop_claimed_return, is_role, rejoin, tenant_of,
+};
 use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
+use crate::state::Queue;
 use crate::state::groups::{Claims, Joiner, Room, Verdict};
 use crate::throttle::key_of;
 use std::collections::BTreeMap;
@@ -22,13 +26,24 @@ const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// Checks the followers and members of a new publish. Gives those that are refused.
 #[cold]
-pub(super) fn prepare(runtime: &Runtime, messages: &mut [NewMessage]) -> Vec<(usize, Fault)> {
+pub(super) fn prepare(
+    runtime: &Runtime,
+    state: &Queue,
+    messages: &mut [NewMessage],
+) -> Vec<(usize, Fault)> {
     let all = messages.iter_mut().enumerate().filter(|(_, of)| of.headers.iter().any(is_role));
-    all.filter_map(|(at, message)| Some((at, prepare_one(runtime, message).err()?))).collect()
+    all.filter_map(|(at, message)| Some((at, prepare_one(runtime, state, message).err()?)))
+        .collect()
 }
 
-fn prepare_one(runtime: &Runtime, message: &mut NewMessage) -> Result<(), Fault> {
-    // A copy belongs to no group. AMQP makes its dead letters itself.
+fn prepare_one(runtime: &Runtime, state: &Queue, message: &mut NewMessage) -> Result<(), Fault> {
+    if message.dead_letter.is_none() && is_moving(message) {
+        let size_if_away = |id| state.size_if_away(id).filter(|_| runtime.meta.extra.groups);
+        rejoin(message, runtime.meta.id, |member| state.misses_member(member), size_if_away);
+        return Ok(());
+    }
+    drop_claimed_return(message);
+    // Any other copy belongs to no group. AMQP makes its dead letters itself.
     let is_amqp = message.headers.iter().any(|of| of.0 == ENVELOPE_HEADER);
     if message.dead_letter.is_some() || message.moved_from.is_some() || is_amqp {
         message.headers.retain(|of| !is_role(of));
@@ -81,6 +96,8 @@ impl Gathered {
         match state.group_verdict(&role, tenant, wall_ms) {
             _ if self.claims.has(&role) => return Verdict::Claimed,
             Verdict::Store => {}
+            // A redrive has brought it back, and only once.
+            _ if message.moved_from.is_some() => {}
             Verdict::Repeat(_) if let Some(change) = state.plan_sharing(&role, wall_ms) => {
                 shard.state.trim_groups(&shard.shared.registry.tenancy, wall_ms);
                 shard.change_groups(queue, &change);

@@ -164,7 +164,7 @@ impl Shard {
                 all.push((!has_parent, newer, queue, id, shared, bytes));
             };
             for (newer, (id, one)) in ended.rev().enumerate() {
-                add(newer, &one.of, one.follower == Follower::Gone, (*id, None), bytes(one));
+                add(newer, &one.of, one.place().is_none(), (*id, None), bytes(one));
             }
             let mut shared = Vec::from_iter(&groups.shared);
             shared.sort_by_key(|(_, (id, of))| (*id, of.keep));

@@ -19,6 +19,8 @@ const ITEM_MARKS: usize = 8_000;
 const ITEM_RUNS: usize = 128;
 /// Each ack may look through its run.
 const RUN_MAX: usize = 256;
+/// Marks from this index, which no member has, say that the follower is away. Unlike a new kind, 0.3.0 can read and ignore them.
+const AWAY: usize = SIZE_MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
@@ -114,7 +116,7 @@ impl Change {
                     Follower::At(at, bytes) => {
                         vec![0, at.band.get().into(), at.offset.0, bytes.into()]
                     }
-                    Follower::Unplaced => vec![1],
+                    Follower::Unplaced | Follower::Away => vec![1],
                     Follower::Cancelled => vec![2],
                     Follower::Gone => vec![3],
                 };
@@ -197,19 +199,10 @@ impl Groups {
                     let size = if follower == Follower::Gone { 0 } else { of.size };
                     let (marks, counts, runs) =
                         (vec![Mark::Absent; size], [size, 0, 0, 0], BTreeSet::new());
-                    self.put(
-                        queue,
-                        id,
-                        Group {
-                            of,
-                            follower,
-                            is_open: false,
-                            is_mended: false,
-                            marks,
-                            counts,
-                            runs,
-                        },
-                    );
+                    let (is_open, is_mended) = (false, false);
+                    let mut group = Group { of, follower, is_open, is_mended, marks, counts, runs };
+                    self.take_over(queue, id, &mut group);
+                    self.put(queue, id, group);
                 }
             },
             Change::Members(ref runs) => {
@@ -228,6 +221,7 @@ impl Groups {
                     }
                 }
             }
+            Change::Marks(id, AWAY, _) => self.set_follower(queue, id, Follower::Away),
             Change::Marks(id, from, ref packed) => {
                 if let Some(gone) = self.all.get_mut(&id).filter(|of| of.follower == Follower::Gone)
                 {
@@ -252,8 +246,10 @@ impl Groups {
         let runs = Vec::from_iter(self.runs.iter().map(|(first, run)| (*first, *run)));
         let followers =
             self.all.iter().map(|(id, one)| Change::Follower(*id, one.of, one.follower));
+        let away = self.all.iter().filter(|(_, group)| group.follower == Follower::Away);
         self.orphans_and_shared(|of| of)
             .chain(followers)
+            .chain(away.map(|(id, _)| Change::Marks(*id, AWAY, Vec::new())))
             .chain(members(&runs))
             .chain(self.all.iter().flat_map(|(id, of)| marks(*id, of, Mark::Stored)))
     }
@@ -308,6 +304,7 @@ impl Queue {
         let mut runs = Vec::<(Place, Run)>::new();
         all.retain(|Joiner { item, role }| {
             let (Some((id, index)), place) = (role.member, item.id.place) else { return false };
+            let id = self.current_group(id);
             let (Some(groups), Some(group)) = (&self.groups, self.group(id)) else {
                 return !self.is_finished(place);
             };

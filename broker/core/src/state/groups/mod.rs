@@ -6,6 +6,7 @@ mod admit;
 mod bounds;
 mod change;
 mod hold;
+mod returns;
 mod show;
 
 pub(crate) use admit::{Claims, Verdict};
@@ -36,6 +37,8 @@ pub(crate) enum Follower {
     Unplaced,
     /// Its waiting members have yet to go.
     Cancelled,
+    /// It has moved to another queue, and a redrive may bring it back.
+    Away,
     /// Only the name is kept.
     Gone,
 }
@@ -181,13 +184,14 @@ impl Groups {
 
     /// A message has changed that may be a follower.
     fn check_follower(&mut self, queue: &Queue, id: Seq, if_finished: Follower) {
-        if let Some(there @ Follower::At(place, _)) = self.all.get(&id).map(|of| of.follower) {
-            self.set_follower(
-                queue,
-                id,
-                if queue.is_finished(place) { if_finished } else { there },
-            );
-        }
+        let Some(group) = self.all.get(&id) else { return };
+        let Some(place) = group.place() else { return };
+        let follower = match if_finished {
+            _ if !queue.is_finished(place) => group.follower,
+            Follower::Away if !group.can_be_mended() => Follower::Gone,
+            other => other,
+        };
+        self.set_follower(queue, id, follower);
     }
 
     /// Where the run of a member begins, that run, and its index.
@@ -225,10 +229,24 @@ impl Groups {
     }
 
     fn fail_where(&mut self, has_failed: impl Fn(Place) -> bool) {
-        for (first, run) in self.runs.clone() {
-            for (_, place) in run.members(first).filter(|of| has_failed(of.1)) {
-                self.mark(place, Mark::Failed);
+        let members = || {
+            self.runs.iter().flat_map(|(first, run)| {
+                run.members(*first).map(|(index, place)| ((run.group, index), place))
+            })
+        };
+        let is_stored = |(id, index): (Seq, usize)| {
+            self.all.get(&id).is_some_and(|group| group.marks.get(index) == Some(&Mark::Stored))
+        };
+        let mut failed = BTreeMap::new();
+        failed.extend(members().filter(|(member, place)| is_stored(*member) && has_failed(*place)));
+        // A member that has come back from a dead-letter queue has two places.
+        for (member, place) in members() {
+            if failed.contains_key(&member) && !has_failed(place) {
+                failed.remove(&member);
             }
+        }
+        for place in failed.into_values() {
+            self.mark(place, Mark::Failed);
         }
     }
 
@@ -314,6 +332,7 @@ impl Groups {
             Event::Ended { end: End::Acked, .. } => (Mark::Acked, Follower::Gone),
             Event::Redriven { .. } => (Mark::Stored, Follower::Gone),
             Event::Withdrawn { to: None, .. } => (Mark::Failed, Follower::Cancelled),
+            Event::Moved { .. } => (Mark::Failed, Follower::Away),
             Event::Purged { .. } => return self.check_all(queue),
             _ => (Mark::Failed, Follower::Gone),
         };
@@ -412,7 +431,7 @@ impl Queue {
         let is_lost = |place: Place| place.band == from.band && place >= from;
         self.with_groups(|groups, queue| {
             groups.end_where(queue, |of| matches!(of, Follower::At(place, _) if is_lost(place)));
-            groups.fail_where(is_lost);
+            groups.fail_where(|place| is_lost(place) || queue.phase(place) == Phase::Over);
             groups.all.values_mut().for_each(|of| of.runs.retain(|first| !is_lost(*first)));
             groups.runs.retain(|first, run| {
                 run.count = run.members(*first).filter(|of| !is_lost(of.1)).count();
