@@ -7,7 +7,7 @@ use crate::client::{Answer, Problem};
 use crate::format::{count, counted, run_time};
 use crate::layout::Page;
 use crate::params::{job_page, url};
-use crate::time::since;
+use crate::time::{moment, since};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
@@ -104,6 +104,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             } @else {
                 (table(view, jobs, span))
             }
+            @if let Some(ms) = list.cuts_ms.last() { p.note { "A broker node started at " (moment(*ms)) ", and has no earlier figures." } }
             (pager(&address, page, PAGE as u64, list.jobs.len() as u64))
             @if jobs.iter().any(|job| job.celery) { (celery_note()) }
         }

@@ -21,7 +21,7 @@ fn failing(name: &str, failed: u64, finished: u64, last_ms: u64) -> Value {
 }
 
 fn admin_of(jobs: &[Value]) -> Viewer {
-    let list = json!({ "jobs": jobs, "cuts_ms": [], "missing_nodes": [3] });
+    let list = json!({ "jobs": jobs, "cuts_ms": [180_000], "missing_nodes": [3] });
     Viewer { answers: json!({ "jobs": list }), ..Viewer::admin() }
 }
 
@@ -53,6 +53,7 @@ fn the_overview_names_slow_and_failing_jobs_but_no_rare_or_old_failures() {
         );
 
         let page = viewer.get("/ui/jobs").await;
+        assert_shows(&page, &["1970-01-01 00:03:00", "has no earlier figures"]);
         let places =
             ["broken", "crawling", "rarely", "job=well"].map(|name| page.find(name).unwrap());
         assert!(places.is_sorted() && page.contains("run an earlier version: 3."), "{page}");

@@ -139,6 +139,15 @@ impl Workers {
     }
 }
 
+/// A worker may serve 50 queues. `--json` has all names.
+fn first_few(names: &[String]) -> String {
+    match names.len() {
+        0 => "-".to_owned(),
+        1..=3 => names.join(", "),
+        all => format!("{} and {} more", names[..2].join(", "), all - 2),
+    }
+}
+
 fn worker_row(worker: &Worker) -> Vec<Cell> {
     let oldest = worker.running.first();
     let job = oldest
@@ -147,10 +156,20 @@ fn worker_row(worker: &Worker) -> Vec<Cell> {
         Vec::from_iter(worker.failing.iter().map(|job| text_or(job.job.as_ref(), "(other)")));
     vec![
         Cell::new(text_or(worker.name.as_ref(), "-")),
-        Cell::new(printable(&worker.queues.join(", "))),
+        Cell::new(printable(&first_few(&worker.queues))),
         Cell::new(thousands(worker.in_flight)),
         Cell::new(job.unwrap_or_else(|| "-".to_owned())),
         Cell::new(time(oldest.and_then(|job| job.for_ms).map(|ms| ms as f64))),
-        Cell::new(if failing.is_empty() { "-".to_owned() } else { failing.join(", ") }),
+        Cell::new(first_few(&failing)),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn many_names_fit_into_a_cell() {
+        let names = Vec::from_iter((0..50).map(|nth| format!("q{nth}")));
+        let cells = [0, 3, 50].map(|count| super::first_few(&names[..count]));
+        assert_eq!(cells, ["-", "q0, q1, q2", "q0, q1 and 48 more"]);
+    }
 }
