@@ -2,11 +2,12 @@
 
 import os
 import signal
+from pathlib import Path
 
-from jobs import note, queues
+from jobs import PAYLOAD, note, queues
 from plimsoll_client import Client, current_message
 
-jobs = Client().job_queue(queues()[0], max_queue_depth=100, retry_delay_ms=500)
+jobs = Client().job_queue(queues()[0], retry_delay_ms=500)
 
 
 @jobs.job
@@ -30,3 +31,16 @@ def newsletter(count: int) -> None:
     mail.enqueue_all(rows, then=report.call(), atomic=True)
     if attempt == 2:
         os.kill(os.getpid(), signal.SIGKILL)
+
+
+@jobs.job
+def backlog(number: int, text: str) -> None:
+    note("backlog", number)
+
+
+@jobs.job
+def large_newsletter(count: int) -> None:
+    # Giving way uses no attempt, so the notes count the runs.
+    run = Path(os.environ["NOTES"]).read_text().count("run ") + 1
+    note("run", run)
+    mail.enqueue_all(({"subscriber": number, "text": PAYLOAD} for number in range(run, run + count)), then=report.call(), atomic=True)
