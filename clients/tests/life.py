@@ -51,6 +51,11 @@ async def broken_hook(message, _error):
 
 
 @for_client
+async def skip(message, next):
+    return {"forget": None, "skip": "cached"}[do] if (do := message.json()["do"]) else await done(next())
+
+
+@for_client
 async def work(do="", text=""):
     message = plimsoll.current_message()
     if do == "log":
@@ -90,6 +95,12 @@ jobs.job(name="timed", timeout_ms=2_000)(work)
 jobs.job(name="twice", max_attempts=2, retry_delay_ms=0, on_final_failure=broken_hook)(work)
 jobs.job(name="patient", max_attempts=99, retry_delay_ms=7_200_000)(work)
 jobs.handler(lambda message: message.text().upper())
+for nth in range(int(os.environ.get("MORE_QUEUES", 0))):
+    client.job_queue(f"{jobs.name} {nth}").handler(print)
+if "REMINDER_MS" in os.environ:
+    plimsoll._outage.REMINDER_MS = int(os.environ["REMINDER_MS"])
+if "SKIPS" in os.environ:
+    client.around_job.append(skip)
 
 
 async def main():

@@ -116,7 +116,8 @@ class Plain(unittest.TestCase):
             seen.append("stored")
         first, _, _ = note.enqueue(), start.enqueue(), other.enqueue()
         make_room = lambda *_: next(tries) == 4 and __import__("threading").Thread(target=first.cancel).start()
-        with patch("plimsoll_client._places.Places.turn_ms", 500, create=True), patch("plimsoll_client._batch.announce_pause", make_room):
+        at_each_pause = patch("plimsoll_client._transport.Transport.announce_pause", make_room)
+        with patch("plimsoll_client._places.Places.turn_ms", 500, create=True), at_each_pause:
             client.worker(own).run(until_empty=True)
         self.assertEqual(seen, ["start", "stored", "other"])
 

@@ -15,6 +15,7 @@ from testkit import until
 
 HOSTILE = 'é"\n2030-01-01T00:00:00.000Z INFO outcome=done\r\x1b[2J\x9b\u2028\u202e'
 long = unittest.skipUnless(IS_FULL, "only with PLIMSOLL_FULL=1")
+only_node = unittest.skipUnless(LANGUAGE == "node", "only in Node")
 # Both clients for Python share this code.
 once_for_python = unittest.skipIf(CLIENT == "asyncio" and not IS_FULL, "with asyncio only with PLIMSOLL_FULL=1")
 
@@ -82,6 +83,47 @@ class Life(Case):
         self.assertEqual(sum(bool(re.search(r" job=plain id=1 attempt=1 duration_ms=\d+ outcome=done$", line)) for line in lines), 1)
         self.assertEqual(sum(bool(re.search(r' job=plain id=1 attempt=1 .*message="é\\"\\n2030', line)) for line in lines), 1)
 
+    def test_a_job_that_a_hook_has_skipped_is_not_logged_as_done(self):
+        self.environment["SKIPS"] = "1"
+        how, outcome = ("dead", "dead") if LANGUAGE == "node" else ("acked", "skipped")
+        for where in ("--processes=1", "--concurrency=1"):
+            ids = [self.enqueue("plain", do) for do in ("skip", "", "forget")]
+            self.events(worker := self.command(where, "--until-empty"))
+            self.assertEqual([self.outcome(id)["how"] for id in ids], ["acked", "acked", how])
+            self.assertEqual(self.outcome(ids[0])["result"], "cached")
+            self.assertEqual(re.findall(r"outcome=(\w+)", worker.log()), ["skipped", "done", outcome])
+
+    @once_for_python
+    def test_an_outage_is_one_warning_with_reminders_and_a_line_at_its_end(self):
+        # The worker then has no warning about its jobs' attempts.
+        self.ask("PATCH", max_attempts=99)
+        self.environment.update(MORE_QUEUES="9", REMINDER_MS="1000")
+        worker = self.command("--concurrency=1", "--log-level=warning")
+        self.outcome(self.enqueue("plain"))
+        began = time.monotonic()
+        self.broker.program.close()
+        try:
+            until(lambda: worker.log().count("\n") >= 3)
+        finally:
+            self.broker.start()
+        self.outcome(self.enqueue("plain"))
+        self.assertLessEqual(worker.log().count("\n"), 2 + time.monotonic() - began)
+        until(lambda: "is back" in worker.log())
+        self.assertRegex(worker.log(), r"^.*is unavailable.*\n(.*is still unavailable after \d+ s.*\n)+.*is back after \d+ s.*\n$")
+
+    @only_node
+    def test_a_log_of_the_program_gets_each_retry(self):
+        self.proxy(receive=[(502, {}, b"")] * 3)
+        self.environment["OWN_LOG"] = "1"
+        self.events(worker := self.command("--concurrency=1", "--until-empty"))
+        self.assertGreaterEqual(worker.log().count("next try"), 3)
+
+    @only_node
+    def test_a_job_whose_timer_ends_the_child_of_its_hooks_does_not_run_again(self):
+        worker, id = self.command("--processes=1"), self.enqueue("plain", "leave a timer")
+        self.assertEqual([worker.event().get("hook", "job") for _ in range(4)], ["start", "job", "start", "failure"])
+        self.assertHas(self.outcome(id), how="dead")
+
     @long
     def test_a_level_leaves_out_the_jobs_that_succeed(self):
         self.enqueue("plain"), self.enqueue("plain", "later")
@@ -129,9 +171,10 @@ class Life(Case):
     def test_a_worker_whose_hook_for_the_start_fails_takes_no_job(self):
         self.enqueue("plain")
         self.environment["BROKEN"] = "1"
-        for worker in (self.program(self.module, "embedded"), self.command("--processes=1")):
+        commands = [self.command(where, "--log-level=error") for where in ("--processes=1", "--concurrency=1")]
+        for worker in (self.program(self.module, "embedded"), *commands):
             self.assertEqual((worker.exit_code(), "no database" in worker.log()), (1, True))
-        self.assertNotRegex(worker.log(), "\nFORGED|\x1b")
+        self.assertNotRegex("".join(worker.log() for worker in commands), "\nFORGED|\x1b")
         self.assertHas(self.ask("GET")["totals"], delivered=0)
 
     @also_on_fake
@@ -170,7 +213,8 @@ class Life(Case):
         try:
             signal.touch()
             self.assertEqual(worker.event(), {"publishes": True})
-            until(lambda: re.search("/messages: .*next try", worker.log()))
+            # One line is the parent's, and one the child's.
+            until(lambda: worker.log().count("the broker is unavailable") == 2)
             # Outside a job, a publish gives up after 30 s.
             time.sleep(33 if IS_FULL else 0)
         finally:

@@ -13,7 +13,7 @@ const SETTINGS_MS = 1_000
 // A handler that has timed out in this process gets so long for its `finally`, before the hooks run.
 const CLEAN_UP_MS = 5_000
 
-type Outcome = 'done' | 'failed' | 'dead' | 'cancelled' | 'postponed'
+type Outcome = 'done' | 'skipped' | 'failed' | 'dead' | 'cancelled' | 'postponed'
 export type JobEnd = ReturnType<typeof jobFields> & { duration_ms: number; outcome: Outcome; error?: string }
 
 export function jobFields(queue: Operations, { delivery }: Lease) {
@@ -84,7 +84,7 @@ export class Endings {
   }
 
   async #outcome(lease: Lease, settlement: Settlement): Promise<Outcome> {
-    if (settlement.verb === 'ack') return 'done'
+    if (settlement.verb === 'ack') return settlement.isSkipped ? 'skipped' : 'done'
     if (lease.isCancelled) return 'cancelled'
     if (!usesAttempt(settlement)) return 'postponed'
     if (settlement.verb === 'nack') await this.#refresh()

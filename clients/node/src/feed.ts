@@ -159,8 +159,9 @@ export class Feed {
     if (this.poll.stopped.aborted) this.stop()
     const failure = await this.#read(stream)
     if (failure && !this.poll.stopped.aborted) {
-      stream.onBroken(new PlimsollError('CONNECTION_FAILED', failure))
-      this.queue.transport.log(`${this.queue.path}/stream: ${failure}; next try at once`)
+      const error = new PlimsollError('CONNECTION_FAILED', failure)
+      stream.onBroken(error)
+      this.queue.transport.announceRetry(`${this.queue.path}/stream`, error, 'next try at once')
     }
     // What the broker sent into a dead connection is ready again, and loses no attempt.
     if (failure === 'timed out') await this.#askToEnd({ keep: stream.count })

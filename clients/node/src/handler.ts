@@ -39,6 +39,8 @@ export interface Settlement {
   result?: string
   /** Why the handler's result cannot be kept. */
   unfitResult?: string
+  /** A hook of `aroundJob` has returned without calling the handler. */
+  isSkipped?: boolean
   /** After a timeout, the end of the handler that still runs. */
   running?: Promise<unknown>
 }
@@ -102,11 +104,16 @@ export function timedOut(ms: number, { delivery }: Lease, log: Log): Settlement 
 export async function call({ handler, failure }: Route, message: Message, lease: Lease, source: Operations): Promise<Settlement> {
   const { transport, hooks } = source
   const aroundJob = failure === undefined ? hooks.aroundJob : []
-  const work = () => handled.run({ message, lease, source }, handler, message)
+  let isSkipped = true
+  const work = () => {
+    isSkipped = false
+    return handled.run({ message, lease, source }, handler, message)
+  }
   const withHooks = () => around(aroundJob, message, async () => finished(await work()))
   try {
     // Each promise is costly while a context is tracked, and most handlers return nothing.
     const value = await (aroundJob.length > 0 ? hooked.run({ lease, source }, withHooks) : work())
+    if (isSkipped) return { ...succeeded(value), isSkipped }
     return succeeded(value === undefined || aroundJob.length > 0 ? value : await finished(value))
   } catch (error) {
     if (message.cancelled) return CANCELLED

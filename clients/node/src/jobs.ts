@@ -277,6 +277,8 @@ export class JobQueue extends Queue {
     }
     const throttles = [...this.#throttles, ...(options.throttles ?? [])]
     const backoffMs = Number(this.#operations.settings.retry_delay_ms ?? DEFAULTS.retry_delay_ms)
+    const { outage } = this.#operations.transport
+    if (outage) outage.isEnabled = true
     return { ...makePlan(this.#operations, route, { ...options, throttles }, backoffMs), jobs: this.#routes }
   }
 }

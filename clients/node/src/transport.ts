@@ -5,12 +5,14 @@ import type { SecureContext } from 'node:tls'
 import { Addresses } from './addresses.js'
 import { common } from './copies.js'
 import { PlimsollError } from './errors.js'
+import { OutageLog } from './outage.js'
 import { type Poll, Pool } from './pool.js'
 import type { Headers } from './rate-headers.js'
 import { readResponse } from './response.js'
 import type { Retry } from './retry.js'
 import { now, pause } from './time.js'
 import { Turns } from './turns.js'
+import { warn } from './warn.js'
 
 // The broker writes this header with extra spaces, which an HTTP proxy does not keep.
 const DIRECT = 'plimsoll-direct:   yes'
@@ -61,6 +63,8 @@ export class Transport {
 
   readonly log: Log
   readonly urls: string[]
+  /** Missing if the program has a `log` of its own, which gets each retry. */
+  readonly outage?: OutageLog
   readonly #pools: Pool[]
   readonly #addresses: Addresses
   readonly #authorization: () => string | undefined
@@ -80,6 +84,7 @@ export class Transport {
         // What cannot be logged must not fail a request or end a worker.
       }
     }
+    if (log === warn) this.outage = new OutageLog(this.log)
   }
 
   close(): void {
@@ -100,8 +105,12 @@ export class Transport {
     }
   }
 
+  announceRetry(path: string, error: PlimsollError, how: string): void {
+    if (!this.outage?.covers(error)) this.log(`${path}: ${error.message}; ${how}`)
+  }
+
   pause(path: string, error: PlimsollError, ms: number, poll?: Poll): Promise<boolean> {
-    this.log(`${path}: ${error.message}; next try in ${Math.floor(ms)} ms`)
+    this.announceRetry(path, error, `next try in ${Math.floor(ms)} ms`)
     return pause(ms, poll?.stopped)
   }
 
@@ -139,7 +148,10 @@ export class Transport {
       const [turn, index] = this.#addresses.pick(tried)
       const [authorization, begunMs] = [this.#authorization(), now()]
       try {
-        return await this.#exchange(turn, this.#pools[index], request, authorization, retry, poll)
+        const reply: Reply<Result> = await this.#exchange(turn, this.#pools[index], request, authorization, retry, poll)
+        // An empty reply may come from a proxy whose broker is away.
+        if (!request.isStream || reply.stream) this.outage?.note(begunMs)
+        return reply
       } catch (error) {
         // A stop breaks the connection to a healthy node too.
         if (!(error instanceof PlimsollError) || poll?.stopped.aborted) throw error
@@ -147,14 +159,15 @@ export class Transport {
         if (isTokenRefused && authorization !== this.#authorization()) continue
         if (error.status === undefined) this.#silentSinceMs ??= begunMs
         tried.add(index)
-        this.#noteFailure(turn, this.#pools[index], error)
+        this.#noteFailure(turn, this.#pools[index], begunMs, error)
         if (!this.#addresses.goesOnAtOnce(tried, error) || retry.isOverdue(now())) throw error
-        this.log(`${request.path}: ${error.message}; trying the next address`)
+        this.announceRetry(request.path, error, 'trying the next address')
       }
     }
   }
 
-  #noteFailure(turn: number, pool: Pool, error: PlimsollError): void {
+  #noteFailure(turn: number, pool: Pool, begunMs: number, error: PlimsollError): void {
+    this.outage?.note(begunMs, error)
     this.#addresses.noteFailure(turn, error)
     // A proxy that has forgotten one connection has forgotten the idle ones too.
     if (error.status === undefined) pool.closeIdle()
@@ -163,7 +176,8 @@ export class Transport {
   async #exchange<Result>(turn: number, pool: Pool, request: Request, token: string | undefined, retry: Retry, poll?: Poll) {
     const { path, body, method = 'POST', contentType = 'application/json', isStream } = request
     const headers: Record<string, string> = token ? { authorization: token } : {}
-    const timeoutMs = retry.responseMs(now(), request.waitMs)
+    const begunMs = now()
+    const timeoutMs = retry.responseMs(begunMs, request.waitMs)
     if (isStream) {
       let bytes = ''
       await pool.exchange({ method: 'GET', path: '/healthz', headers, timeoutMs, poll, onBytes: (more) => (bytes += more) }).catch((error) => {
@@ -179,7 +193,7 @@ export class Transport {
     this.#silentSinceMs = undefined
     const [status, received] = [response.statusCode ?? 0, response.headers as Headers]
     if (isStream && status === 200) {
-      const stream = { response, onBroken: (error: PlimsollError) => this.#noteFailure(turn, pool, error) }
+      const stream = { response, onBroken: (error: PlimsollError) => this.#noteFailure(turn, pool, begunMs, error) }
       return { fields: {} as Result, headers: received, stream }
     }
     return { fields: readResponse(status, received, content, request.resultField) as Result, headers: received }

@@ -24,6 +24,12 @@ async function work({ do: step, text }, message) {
   if (step === 'log') console.log('%s', text)
   if (step === 'fail') throw new Error(text)
   if (step === 'later') throw new RetryLater(1)
+  if (step === 'leave a timer') {
+    emit({ runs: true })
+    const hookBegins = new Promise((resolve) => client.onFinalFailure.unshift(() => new Promise(() => resolve())))
+    void hookBegins.then(() => setTimeout(() => JSON.parse('')))
+    throw new Error('no')
+  }
   if (step === 'crash') process.kill(pid, 'SIGKILL')
   if (step === 'fail at stop') {
     emit({ pid })
@@ -49,6 +55,7 @@ async function work({ do: step, text }, message) {
 }
 
 const client = new Client({
+  log: env.OWN_LOG ? (text) => console.error(text) : undefined,
   onWorkerStart: [start],
   onWorkerStop: [() => sleep(1).then(() => emit({ hook: 'stop', pid, has_pool: pool === pid }))],
   onFinalFailure: [({ id }, error) => sleep(1).then(() => emit({ hook: 'failure', id, error, has_pool: pool === pid }))],
@@ -59,6 +66,9 @@ jobs.job('timed', work, { timeoutMs: 2_000 })
 jobs.job('twice', work, { maxAttempts: 2, retryDelayMs: 0, onFinalFailure: brokenHook })
 jobs.job('patient', work, { maxAttempts: 99, retryDelayMs: 7_200_000 })
 jobs.handler((message) => message.text().toUpperCase())
+for (let nth = 0; nth < Number(env.MORE_QUEUES); nth++) client.jobQueue(`${jobs.name} ${nth}`).handler(() => {})
+if (env.REMINDER_MS) (await import('./node_modules/plimsoll-client/dist/outage.js')).OutageLog.reminderMs = Number(env.REMINDER_MS)
+if (env.SKIPS) client.aroundJob.push((message, next) => (message.json().do ? { skip: 'cached' }[message.json().do] : next()))
 
 if (process.argv[2] === 'embedded') {
   await jobs.scheduleJob('one', plain, { do: 'log' }, { cron: '0 0 29 2 *' })

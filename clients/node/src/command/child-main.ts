@@ -67,11 +67,11 @@ new Thread(WATCH, { eval: true, execArgv: [], env: {} }).unref()
 setInterval(() => {}, 3_600_000)
 process.on('uncaughtExceptionMonitor', onUncaught)
 const flags = readFlags(process.argv.slice(3), 1)
-setUpLog(flags)
+const { say } = setUpLog(flags)
 const { plans, exit } = await load(flags)
 const stopHooks = await startHooks(plans.map(({ queue }) => queue)).catch((error: unknown) => {
   // Unlike Node's own report of an uncaught error, the log escapes the text.
-  warn('a hook of onWorkerStart failed', error)
+  say('error', 'a hook of onWorkerStart failed', error)
   return exit(1)
 })
 ignoreSignals()

@@ -96,7 +96,8 @@ export class Children {
     return child.ended.finally(() => this.#all.delete(child))
   }
 
-  async #runIn(child: Child, { queue, extendForMs }: Plan, lease: Lease, { timeoutMs, failure }: Route): Promise<Settlement> {
+  async #runIn(child: Child, plan: Plan, lease: Lease, route: Route): Promise<Settlement> {
+    const [{ queue, extendForMs }, { timeoutMs, failure }] = [plan, route]
     let verdict: Settlement | undefined
     const end = (settlement: Settlement) => {
       verdict ??= settlement
@@ -124,6 +125,8 @@ export class Children {
     // The child may have another job by now.
     lease.end()
     lost.onabort = stopping.onabort = null
+    // What the failed job left behind has ended the child. If the job ran again for the sake of its hooks, it could do so for ever.
+    if (failure !== undefined && !verdict && settlement === GIVE_BACK) return this.run(plan, lease, route)
     return verdict ?? settlement
   }
 }

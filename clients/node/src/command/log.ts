@@ -32,11 +32,12 @@ export function setUpLog({ logFormat, logLevel }: Flags) {
   const write = (level: Level, fields: Fields, trace?: string) => {
     if (LEVELS.indexOf(level) >= LEVELS.indexOf(logLevel)) writeError(formatLine(logFormat === 'json', level, fields, trace))
   }
-  const say = (level: Level, message: string, trace?: string) => {
+  const say = (level: Level, message: string, ...cause: unknown[]) => {
+    const trace = cause.length > 0 ? safely(() => inspect(cause[0]), undefined) : undefined
     const job = handled.getStore() ?? hooked.getStore()
     write(level, { ...(job?.lease && jobFields(job.source, job.lease)), message }, trace)
   }
-  output.warn = (text, ...cause) => say('warning', text, cause.length > 0 ? safely(() => inspect(cause[0]), undefined) : undefined)
+  output.warn = (...parts) => say('warning', ...parts)
   for (const [method, level] of logFormat ? Object.entries(CONSOLE) : []) {
     console[method as keyof typeof CONSOLE] = (...parts) => say(level, formatParts(...parts))
   }

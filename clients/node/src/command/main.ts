@@ -40,7 +40,11 @@ async function work(flags: Flags): Promise<never> {
     code = 1
     stop()
   })
-  await worker.run({ signals: false, untilEmpty: flags.untilEmpty }).catch((error) => (code = report(error)))
+  await worker.run({ signals: false, untilEmpty: flags.untilEmpty }).catch((error) => {
+    code = 1
+    if (error instanceof PlimsollError) report(error)
+    else say('error', 'the worker has failed', error)
+  })
   await children?.close()
   return exit(code)
 }

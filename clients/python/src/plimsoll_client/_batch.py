@@ -13,7 +13,7 @@ from ._lone import SentLine
 from ._process import now_ms
 from ._response import read_error, unexpected
 from ._retry import Retry, is_temporary
-from ._transport import BRIEF_MS, Reply, announce_pause
+from ._transport import BRIEF_MS, Reply
 from ._turns import Place, Turns
 from ._waits import caller, flush_warnings, sleep
 
@@ -62,7 +62,7 @@ class Batcher:
 
     def __init__(
         self,
-        path: str,
+        on_pause: Callable[[PlimsollError, float], None],
         send: Send,
         timeout_ms: float,
         allowance: Allowance | None,
@@ -71,7 +71,7 @@ class Batcher:
     ) -> None:
         """Only publishes have an `allowance`. An error that `is_final` is not retried."""
         self._is_final = is_final
-        self._path, self._send, self._timeout_ms, self._on_end = path, send, timeout_ms, on_end
+        self._on_pause, self._send, self._timeout_ms, self._on_end = on_pause, send, timeout_ms, on_end
         self._allowance, self._is_keyed = allowance or Allowance(), bool(allowance)
         self._submissions: dict[Submission, list[Item]] = {}
         self._most = ITEMS_MAX
@@ -262,7 +262,7 @@ class Batcher:
                     again.append((error, pause_ms))
         if again:
             self._resume_ms = now_ms() + again[0][1]
-            announce_pause(self._path, *again[0])
+            self._on_pause(*again[0])
 
     def _judge(self, item: Item, error: PlimsollError, sent_ms: float) -> float | None:
         """Returns the pause before the item's next try, or gives it up."""

@@ -48,8 +48,8 @@ class Reports:
         with self._writing:
             if self._job:
                 self._job.job = None
-            self._job = None
-            self._write((fields, bool(done.exit or done.broken_pool)))
+            is_skipped, self._job = bool(self._job and self._job.is_skipped), None
+            self._write((fields, bool(done.exit or done.broken_pool), is_skipped))
 
     def _offer_place(self, job: Event) -> bool:
         """During a job the parent writes only to take an offer."""

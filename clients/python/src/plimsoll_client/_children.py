@@ -111,6 +111,7 @@ class Child(asyncio.Protocol):
             job.set_result(GIVE_BACK)
         else:
             self._job, self._on_progress, self._on_wait, self._on_offer, self.jobs = job, on_progress, on_wait, on_offer, self.jobs + 1
+            self._state = message.lease_lost
             fields = {name: value for name, value in vars(message).items() if name != "lease_lost"}
             self._transport.write(frame((receipt, fields, failure)))
         return job
@@ -176,7 +177,7 @@ class Child(asyncio.Protocol):
             else:
                 self._settle(*report)
 
-    def _settle(self, fields: tuple[Any, ...] | None, is_spent: bool) -> None:
+    def _settle(self, fields: tuple[Any, ...] | None, is_spent: bool, is_skipped: bool) -> None:
         if self._verdict:
             # The trace shows where the job was at its timeout.
             if fields and (trace := fields[1].get("trace")):
@@ -184,6 +185,7 @@ class Child(asyncio.Protocol):
             kill_programs(self._process.pid)
             return self._end()
         if self._job:
+            vars(self._state)["is_skipped"] = is_skipped
             resolve(self._job, Settlement(*fields) if fields else ACK)
         self._job, self.is_ready = None, True
         resolve(self.started, None)

@@ -118,6 +118,11 @@ def main() -> None:
     except (PlimsollError, CannotStart) as error:
         _exit_soon(1)
         sys.exit(f"plimsoll-worker: {error}")
+    except Exception:
+        # Unlike the interpreter's own report, the log escapes the error's text.
+        logging.getLogger(_log.ENDS).exception("the worker has failed")
+        _exit_soon(1)
+        sys.exit(1)
     _exit_soon(0)
 
 

@@ -27,7 +27,7 @@ from ._options import UNIQUE_PART
 from ._places import Kind, Places
 from ._process import now_ms
 from ._retry import Retry, is_outage, is_temporary
-from ._transport import Request, pause
+from ._transport import Request
 from ._values import encode_request
 from ._waits import warn
 
@@ -150,7 +150,7 @@ class Consumer:
             except PlimsollError as error:
                 if not is_temporary(error):
                     raise
-                await pause(queue.path, error, 1_000)
+                await queue.transport.pause(queue.path, error, 1_000)
 
     async def _renew_session(self) -> None:
         """All handlers may be too busy to receive."""

@@ -93,7 +93,7 @@ class Endings:
 
     async def _outcome(self, lease: Lease, settlement: Settlement) -> str:
         if settlement.verb == "ack":
-            return "done"
+            return "skipped" if lease.lost.is_skipped else "done"
         if lease.message.cancelled:
             return "cancelled"
         if not uses_attempt(settlement):

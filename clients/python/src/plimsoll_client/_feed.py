@@ -15,7 +15,6 @@ from ._process import now_ms
 from ._retry import TRY_MAX_MS, Retry
 from ._transport import Poll, Reply, Request, Stream
 from ._values import encode_request
-from ._waits import warn
 
 CREDIT_MAX = 10_000
 RECEIVE_MAX = 32
@@ -152,8 +151,8 @@ class Feed:
             await self._read(stream)
         except (OSError, ValueError) as cause:
             if not self._poll.is_stopped:
-                stream.on_broken(PlimsollError("CONNECTION_FAILED", str(cause)))
-                warn(f"{self._queue.path}/stream: {cause}; next try at once")
+                stream.on_broken(broken := PlimsollError("CONNECTION_FAILED", str(cause)))
+                self._queue.transport.announce_retry(f"{self._queue.path}/stream", broken, "next try at once")
             if isinstance(cause, TimeoutError):
                 # What the broker sent into a dead connection is ready again, and loses no attempt.
                 await self._ask_to_end(keep=self._count)

@@ -161,6 +161,7 @@ class Registry:
 
         options = {**options, "throttles": [*self._throttles, *options.get("throttles", ())]}
         plan = make_plan(self.queue, route, options, self.queue.settings.get("retry_delay_ms", DEFAULTS["retry_delay_ms"]))
+        self.queue._client._outage.is_enabled = True
         return dataclasses.replace(plan, jobs=self._routes)
 
 

@@ -42,6 +42,8 @@ class Event(threading.Event):
     """
 
     is_cancelled = has_warned = False
+    is_skipped = False
+    """The hooks of `around_job` have not called the handler."""
     progress: str | None = None
     """The latest, as JSON."""
     on_progress: Callable[[], None] | None = None

@@ -6,6 +6,7 @@ Publishes have a form for each, because hooks run where the caller does.
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
@@ -19,6 +20,7 @@ from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
 from ._message import Event, Message, handled, read_message
 from ._options import UNIQUE_PART, Line, write_settings
+from ._outage import OutageLog
 from ._process import PerProcess, now_ms
 from ._retry import Retry, is_outage, is_temporary
 from ._transport import Lane, Reply, Request, Transport
@@ -135,7 +137,8 @@ class BaseClient:
         header = authorization(os.environ.get("PLIMSOLL_TOKEN") if token is None else token, token_file)
         ca_file = os.environ.get("PLIMSOLL_CA_FILE", "").rstrip("\r\n") if ca_file is None else ca_file
         tls = tls_context(ca_file, cert_file, key_file) if any(one.scheme == "https" for one in urls) else None
-        self._shared = PerProcess(lambda: Shared(Transport(urls, header, tls)))
+        self._outage = outage = OutageLog()
+        self._shared = PerProcess(lambda: Shared(Transport(urls, header, tls, outage)))
 
     def _check_hooks(self) -> None:
         hooks = [*self.around_enqueue, *self.around_job, *self.on_worker_start, *self.on_worker_stop, *self.on_final_failure]
@@ -509,7 +512,8 @@ class Operations:
         batchers, name = self._client._shared.get().batchers, (_sharers(), key)
         if found := batchers.get(name):
             return found
-        return batchers.setdefault(name, Batcher(self.path + below, send, self._client._timeout_ms, allowance, forget, is_final))
+        on_pause = partial(self.transport.announce_pause, self.path + below)
+        return batchers.setdefault(name, Batcher(on_pause, send, self._client._timeout_ms, allowance, forget, is_final))
 
     async def result(self, id: str, timeout: Duration) -> Any:
         timeout_ms, begun_ms = time_limit(timeout, "timeout_ms"), now_ms()

@@ -33,6 +33,17 @@ def with_hooks(route: Route, client: BaseClient, hooks: Sequence[JobHook]) -> Ro
     return route._replace(call=lambda message: through(on_loop, message, lambda: awaited(call(message))), is_async=True)
 
 
+def noting_skip(route: Route, message: Message) -> Route:
+    """The message counts as skipped until its handler is called."""
+
+    def call(message: Message) -> object:
+        vars(message.lease_lost)["is_skipped"] = False
+        return route.call(message)
+
+    vars(message.lease_lost)["is_skipped"] = True
+    return route._replace(call=call)
+
+
 def _around_plain(route: Route, hooks: Sequence[JobHook]) -> Route:
     return route._replace(call=lambda message: through(hooks, message, lambda: finished(route.call(message))))
 

@@ -12,6 +12,7 @@ from ._addresses import Addresses
 from ._credentials import Reloading
 from ._errors import PlimsollError
 from ._http import Connection, Head
+from ._outage import OutageLog
 from ._pool import Pool
 from ._process import now_ms
 from ._response import read_response
@@ -82,7 +83,10 @@ class Transport:
     fake: ClassVar[Callable[[str, str, bytes], Awaitable[tuple[int, dict[str, Any]]]] | None] = None
     """Answers in place of any broker, in tests."""
 
-    def __init__(self, urls: Sequence[SplitResult], authorization: Reloading[str], tls: Reloading[ssl.SSLContext] | None) -> None:
+    def __init__(
+        self, urls: Sequence[SplitResult], authorization: Reloading[str], tls: Reloading[ssl.SSLContext] | None, outage: OutageLog
+    ) -> None:
+        self._outage = outage
         self.urls = frozenset(url._replace(path=url.path.rstrip("/")) for url in urls)
         self._addresses = Addresses(len(urls))
         self._authorization = authorization
@@ -124,7 +128,18 @@ class Transport:
                 if pause_ms is None or (poll and poll.is_stopped):
                     retry.final(error)
                     raise
-                await pause(current.path, error, pause_ms)
+                await self.pause(current.path, error, pause_ms)
+
+    def announce_retry(self, path: str, error: PlimsollError, how: str) -> None:
+        if not self._outage.covers(error):
+            warn(f"{path}: {error.message}; {how}")
+
+    def announce_pause(self, path: str, error: PlimsollError, ms: float) -> None:
+        self.announce_retry(path, error, f"next try in {int(ms)} ms")
+
+    async def pause(self, path: str, error: PlimsollError, ms: float) -> None:
+        self.announce_pause(path, error, ms)
+        await sleep(ms)
 
     async def attempt(self, request: Request, retry: Retry, poll: Poll | None = None) -> Reply:
         """Sends the request once, when its lane has room."""
@@ -167,8 +182,13 @@ class Transport:
             else:
                 turn, index = self._addresses.pick(tried)
                 authorization = self._authorization.get()
+            begun_ms = now_ms()
             try:
-                return await self._exchange(turn, self._pools[index], request, authorization, retry, poll)
+                reply = await self._exchange(turn, self._pools[index], request, authorization, retry, poll)
+                # An empty reply may come from a proxy whose broker is away.
+                if reply.fields or reply.stream:
+                    self._outage.note(begun_ms)
+                return reply
             except PlimsollError as error:
                 # A stop breaks the connection to a healthy node too.
                 if poll and poll.is_stopped:
@@ -177,12 +197,13 @@ class Transport:
                 if is_token_refused and authorization != self._authorization.get():
                     continue
                 tried.add(index)
-                self._note_failure(turn, self._pools[index], error)
+                self._note_failure(turn, self._pools[index], begun_ms, error)
                 if not self._addresses.goes_on_at_once(tried, error) or retry.is_overdue(now_ms()):
                     raise
-                warn(f"{request.path}: {error.message}; trying the next address")
+                self.announce_retry(request.path, error, "trying the next address")
 
-    def _note_failure(self, turn: int, pool: Pool, error: PlimsollError) -> None:
+    def _note_failure(self, turn: int, pool: Pool, begun_ms: float, error: PlimsollError) -> None:
+        self._outage.note(begun_ms, error)
         self._addresses.note_failure(turn, error)
         if error.status is None:
             # A proxy that has forgotten one connection has forgotten the idle ones too.
@@ -206,7 +227,7 @@ class Transport:
             head = await (connection.head() if sent else connection.request(_encode(pool.url, request, authorization)))
             self._silent_since_ms = None
             if request.is_stream and head.status == 200:
-                stream, connection = Stream(connection, head, lambda error: self._note_failure(turn, pool, error)), None
+                stream, connection = Stream(connection, head, lambda error: self._note_failure(turn, pool, begun_ms, error)), None
                 return Reply({}, head.headers, stream)
             body = await connection.body(head)
         except OSError as cause:
@@ -218,15 +239,6 @@ class Transport:
             if connection:
                 pool.release(connection)
         return Reply(read_response(head.status, head.headers, body, request.result_field), head.headers)
-
-
-def announce_pause(path: str, error: PlimsollError, ms: float) -> None:
-    warn(f"{path}: {error.message}; next try in {int(ms)} ms")
-
-
-async def pause(path: str, error: PlimsollError, ms: float) -> None:
-    announce_pause(path, error, ms)
-    await sleep(ms)
 
 
 def _encode(url: SplitResult, request: Request, authorization: str) -> bytes:

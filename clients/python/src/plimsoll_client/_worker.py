@@ -22,7 +22,7 @@ from ._message import Event, Message
 from ._operations import Operations
 from ._options import WorkerOptions, refuse_unknown
 from ._signals import linger_seconds, stopping_on_signals
-from ._surround import with_hooks
+from ._surround import noting_skip, with_hooks
 from ._throttle import write_throttles
 from ._values import Duration, milliseconds, request_fields, time_limit
 
@@ -46,7 +46,7 @@ def make_plan(queue: Operations, route: Callable[[Message], Route], options: Wor
     def choose(message: Message) -> Route:
         vars(message.lease_lost)["source"] = queue
         found = route(message) if options.get("partial_groups") else unless_incomplete(route(message), message)
-        return with_hooks(found, client, client.around_job)
+        return with_hooks(noting_skip(found, message) if client.around_job else found, client, client.around_job)
 
     strict_leases = bool(options.get("strict_leases"))
     unknown_ms = time_limit(options.get("unknown_job_wait_ms", 86_400_000), "unknown_job_wait_ms")
