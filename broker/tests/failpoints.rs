@@ -232,6 +232,8 @@ async fn each_planted_fault_is_found_by_its_check() {
     finds("move_unconfirmed", sharing::a_refused_publish_reaches_no_log(), "refused").await;
     finds("free_before_move", sharing::a_backlog_survives_moves_that_fail(), "the backlog").await;
     finds("stub_before_ack", sharing::a_lost_ack_leaves_its_message_whole(), "not durable").await;
+    let check = sharing::a_lease_is_never_durable_without_its_message();
+    finds("lease_beside_message", check, "was lost").await;
     let check = throttles::t2_room_is_back_a_microsecond_after_the_window();
     finds("open_edge", check, "at the edge").await;
     let check = throttles::t2_room_is_back_a_microsecond_after_the_window();

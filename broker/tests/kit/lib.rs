@@ -19,6 +19,7 @@ pub mod checks {
 }
 pub mod clock;
 pub mod common;
+pub mod held;
 pub mod scene;
 pub mod served;
 pub mod still;

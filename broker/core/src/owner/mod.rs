@@ -212,7 +212,7 @@ impl Owner {
         let Self { shard, loader, observer, reclaimer, publishes, deliveries, .. } = self;
         dead::trim_dead(shard);
         publishes.advance_sharing(shard, deliveries);
-        reclaimer.move_messages(shard, publishes);
+        reclaimer.move_messages(shard);
         loader.open_logs(shard);
         shard.drive_journal();
         shard.advance_results();

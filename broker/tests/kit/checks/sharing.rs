@@ -1,10 +1,10 @@
 //! Checks of the shard's log that each catch a planted fault (`tests/failpoints.rs`).
 
 use crate::clock::Clock;
-use crate::common::{ack, declare, disk, message, name, on_disk, publish, receive, text};
+use crate::common::{ack, ask, declare, disk, message, name, on_disk, publish, receive, text};
 use plimsoll::Size;
 use plimsoll::fs::FileSystem;
-use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, SimFileSystem, What};
+use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, Reached, SimFileSystem, What};
 use plimsoll_broker::api::{Fault, Verb};
 use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog, StartError};
 use std::path::{Path, PathBuf};
@@ -175,4 +175,61 @@ pub async fn a_lost_ack_leaves_its_message_whole() {
     let broker = machine.after_power_cut().await.unwrap();
     let again = receive(&broker, &jobs, 1, SOON).await;
     assert_eq!(again.iter().map(text).collect::<Vec<_>>(), ["held"], "the ack was not durable");
+}
+
+/// Waits until so many receives wait for `jobs`.
+pub async fn await_receivers(broker: &Broker, count: u64) {
+    let all_wait = async {
+        loop {
+            let consumers = broker.consumers(&name("jobs")).await.unwrap();
+            if consumers.iter().map(|consumer| consumer.waiting).sum::<u64>() == count {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(SOON, all_wait).await.unwrap();
+}
+
+/// A receiver waits, and each step of the publish in turn meets a failed sync or a power cut.
+pub async fn a_lease_is_never_durable_without_its_message() {
+    let failed = [Reached::Nothing, Reached::Everything, Reached::Some(1)]
+        .map(|reached| Err(What::FailedSync { errno: 5, reached }));
+    for way in [ShardLog::Never, ShardLog::Auto] {
+        for fault in failed.into_iter().chain((0..6).map(Ok)) {
+            let (machine, broker) = Machine::new(|options| {
+                (options.shard_log, options.answer_max) = (way, Duration::from_secs(3));
+            })
+            .await;
+            let jobs = name("jobs");
+            fill(&broker, "jobs", 1).await;
+            drain(&broker, "jobs").await;
+            let receiver = tokio::spawn({
+                let (broker, jobs) = (broker.clone(), jobs.clone());
+                async move {
+                    let mut received = broker.receive(&jobs, ask(1, SOON)).await.ok()?;
+                    received.hand_off.done();
+                    received.messages.pop()
+                }
+            });
+            await_receivers(&broker, 1).await;
+            let log = if way == ShardLog::Never { "0000000000000001/" } else { "events/01" };
+            match fault {
+                Ok(step) => machine.fs.crash_at(machine.fs.ops() + step),
+                Err(what) => machine.fs.inject(Bad::nth(OpKind::Sync, 0, what).on(log)),
+            }
+            let answer = broker.publish(&jobs, vec![message("job")]).await;
+            let is_confirmed = answer.is_ok_and(|answers| answers[0].is_ok());
+            let delivered = tokio::time::timeout(Duration::from_millis(200), receiver).await;
+            let is_delivered = matches!(delivered, Ok(Ok(Some(_))));
+            let broker = machine.after_power_cut().await.unwrap();
+            let summary = broker.show(&jobs).await.unwrap().summary;
+            let (counts, case) = (summary.counts, format!("{way:?}, {fault:?}"));
+            assert_eq!(summary.trouble, None, "{case}: a leased message was lost");
+            assert!(!is_delivered || counts.in_flight == 1, "{case}: a delivery was lost");
+            assert!(!is_confirmed || counts.stored() == 1, "{case}: a publish was lost");
+            publish(&broker, &jobs, "next").await;
+            assert_eq!(drain(&broker, "jobs").await.last().unwrap(), "next", "{case}");
+        }
+    }
 }

@@ -135,6 +135,17 @@ impl Deliveries {
         queue: QueueId,
         ask: &Receive,
     ) -> Result<usize, NoMessages> {
+        self.allowed_with(shard, queue, ask, 0)
+    }
+
+    /// The same if so many more messages were ready.
+    pub(super) fn allowed_with(
+        &self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        ask: &Receive,
+        more: u64,
+    ) -> Result<usize, NoMessages> {
         let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
         else {
             return Err(NoMessages::Empty);
@@ -146,7 +157,8 @@ impl Deliveries {
         if shard.journal.waits().is_some() || shard.funds.used_up.is_some() {
             return Err(NoMessages::Storage);
         }
-        let counts = state.counts();
+        let mut counts = state.counts();
+        counts.ready += more;
         if counts.ready == 0 {
             return Err(if counts.delayed > 0 { NoMessages::Delayed } else { NoMessages::Empty });
         }
@@ -230,6 +242,11 @@ impl Deliveries {
     ) -> Plan {
         let max = match self.allowed(shard, queue, ask) {
             Ok(max) => max,
+            Err(NoMessages::Empty | NoMessages::Delayed)
+                if self.queues.get(&queue).is_some_and(|own| !own.staged.is_empty()) =>
+            {
+                return self.plan_staged(shard, queue, ask);
+            }
             Err(why) => return Plan::Nothing(why),
         };
         let has_room = shard.room_for_entries(queue, 1) > 0;

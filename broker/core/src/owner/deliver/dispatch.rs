@@ -59,6 +59,7 @@ impl Deliveries {
         }
         // The usual case after an ack, when consumers keep up.
         if shard.state.queue(queue).map(Queue::counts).is_some_and(|of| of.ready + of.delayed == 0)
+            && self.queues.get(&queue).is_none_or(|own| own.staged.is_empty())
         {
             return;
         }

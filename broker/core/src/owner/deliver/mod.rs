@@ -20,6 +20,7 @@ mod retry;
 mod running;
 mod settle;
 mod share;
+mod staged;
 mod suspects;
 mod target;
 mod workers;
@@ -29,6 +30,7 @@ pub(super) use dispatch::ends_in;
 pub(super) use pacing::{end_hold, keep_sets};
 pub(super) use retry::wake;
 pub(super) use running::{cancel_delivery, note_progress, show_running};
+pub(super) use staged::Staged;
 
 use super::command::HandoffOutcome;
 use super::shard::{self, Lane, ReadDone, Runtime, Shard};
@@ -39,7 +41,7 @@ use pacing::{Paced, Pacing};
 use promote::Promoted;
 use receivers::Receivers;
 use retention::{Outdated, Round, SteadyClock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::mpsc;
 
 /// What a read for this part gives.
@@ -93,6 +95,8 @@ struct Delivering {
     keys: BTreeMap<Band, Keys>,
     /// Expired messages are being looked for; publishes that found the queue full wait.
     sweeping: bool,
+    /// Messages on their way to the disk that may be leased already.
+    staged: VecDeque<Staged>,
 }
 
 impl Delivering {

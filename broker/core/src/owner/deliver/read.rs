@@ -119,7 +119,8 @@ impl Deliveries {
         if !wanted || lane.ahead.loading {
             return;
         }
-        for (place, seq, content) in messages {
+        // Those before the cursor were leased while they were staged.
+        for (place, seq, content) in messages.skip_while(|(place, ..)| place.offset < cursor) {
             let next = lane.ahead.next.filter(|_| !lane.ahead.messages.is_empty());
             let expected: Offset = next.map_or(cursor, |next| next.max(cursor));
             if lane.ahead.is_full(bytes)

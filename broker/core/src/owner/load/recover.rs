@@ -379,7 +379,7 @@ pub(super) fn shrunk(
     let first_unmoved = log.unmoved.lock().first();
     let hole = first_unmoved.filter(|first| *first > end);
     let lacks_files = hole.is_some() || known.is_some_and(|known| known.to > end);
-    let why = if log.durable() < cursor || lacks_files && end < cursor {
+    let why = if log.tail() < cursor || lacks_files && end < cursor {
         format!("{} ends at {end}, and messages up to {cursor} were delivered", log.name())
     } else if let Some(first) = hole {
         format!("{} ends at {end}, and held messages up to {first}", log.name())

@@ -266,7 +266,7 @@ impl Publishes {
             {
                 return self.write_parts(shard, job, pick);
             }
-            let is_shared = match self.write_path(shard, &job, &picks, &lanes) {
+            let is_shared = match self.write_path(shard, deliveries, &job, &picks, &lanes) {
                 WritePath::Own => false,
                 WritePath::Shard => true,
                 path => return self.wait_for_path(shard, job, path, &lanes),
@@ -274,7 +274,7 @@ impl Publishes {
             if uses_job_room {
                 self.count_follow_ups(shard, &job, &picks);
             }
-            match self.stage(shard, job, lanes, &picks, is_shared) {
+            match self.stage(shard, deliveries, job, lanes, &picks, is_shared) {
                 Some(back) => job = back,
                 None => return,
             }
@@ -380,6 +380,7 @@ impl Publishes {
     fn stage(
         &mut self,
         shard: &mut Shard<impl Sink>,
+        deliveries: &mut Deliveries,
         mut job: Job,
         lanes: Vec<(Band, Log, Permit)>,
         picks: &[(usize, u64)],
@@ -464,6 +465,7 @@ impl Publishes {
             chunk.parts.push(part);
         }
         self.claimed(shard, &chunk, next);
+        self.offer(shard, deliveries, &chunk, &appends);
         self.append(shard, chunk, appends);
         None
     }

@@ -44,7 +44,8 @@ pub(super) fn choose_class(
 impl Publishes {
     /// With what is on its way to the disk, and with the dead messages.
     fn bytes_of(&self, shard: &Shard<impl Sink>, queue: QueueId) -> Option<u64> {
-        let (state, staged) = (shard.state.queue(queue)?, self.queues.get(&queue)?.staged());
+        let state = shard.state.queue(queue)?;
+        let staged = self.queues.get(&queue)?.staged(shard.queues.get(&queue)?);
         let messages = state.counts().stored() + state.counts().dead + staged.messages;
         Some(state.bytes() + staged.bytes + messages * StoredBytes::OVERHEAD)
     }

@@ -43,7 +43,7 @@ impl Publishes {
             counts,
             stored: Amount::stored_in(state),
             held: Amount { messages: counts.in_flight + counts.delayed, bytes: state.held_bytes() },
-            staged: publishing.staged(),
+            staged: publishing.staged(runtime),
             delaying: publishing.delaying(),
             stuck: publishing.stuck,
             freeing: runtime.freed.pending(shard.journal.durable()),

@@ -22,8 +22,9 @@ impl Publishes {
         margin: u64,
     ) -> Option<(u64, u64)> {
         let stored = shard.shared.registry.stored.get()?;
-        let (used, max) = stored.tightest(shard.queues.get(&queue)?.meta.name.as_str())?;
-        let staged = self.queues.get(&queue)?.staged();
+        let runtime = shard.queues.get(&queue)?;
+        let (used, max) = stored.tightest(runtime.meta.name.as_str())?;
+        let staged = self.queues.get(&queue)?.staged(runtime);
         let there = used.saturating_add(staged.bytes + staged.messages * StoredBytes::OVERHEAD);
         (there >= max.saturating_add(margin)).then_some((there, max))
     }

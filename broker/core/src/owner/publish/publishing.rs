@@ -5,7 +5,7 @@ use super::stored::Results;
 use super::tenants::Tenants;
 use super::unique::Unique;
 use crate::api::NewMessage;
-use crate::owner::shard::Amount;
+use crate::owner::shard::{Amount, Runtime};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -58,9 +58,9 @@ impl Publishing {
         self.flights.away()
     }
 
-    /// Messages staged and not confirmed.
-    pub(super) const fn staged(&self) -> Amount {
-        self.staged
+    /// Messages that are staged, and that the queue's state does not count yet.
+    pub(super) const fn staged(&self, runtime: &Runtime) -> Amount {
+        self.staged.less(runtime.leased_staged)
     }
 
     /// Those of them that have a delay.

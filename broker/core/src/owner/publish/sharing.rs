@@ -2,9 +2,11 @@
 
 use super::job::{Chunk, Job, Part};
 use super::stored::Append;
-use super::write_path::{BULK, Facts, MESSAGE_MAX, Overlaps, WINDOW, WritePath, choose_path};
+use super::write_path::{
+    BACKLOG, BULK, Facts, MESSAGE_MAX, Overlaps, WINDOW, WritePath, choose_path,
+};
 use super::{Publishes, Sink};
-use crate::api::{Band, QueueId};
+use crate::api::{Band, QueueId, Turn};
 use crate::event::{self, Place};
 use crate::logs::{Log, Ticket};
 use crate::owner::deliver::Deliveries;
@@ -28,19 +30,11 @@ pub(super) struct Sharing {
 }
 
 impl Publishes {
-    /// Whether the shard's publishes are to share its log, as far as each of them can.
-    pub(crate) fn may_share(&self, shard: &Shard<impl Sink>, now: std::time::Duration) -> bool {
-        match shard.shared.shard_log {
-            ShardLog::Always => true,
-            ShardLog::Never => false,
-            ShardLog::Auto => self.sharing.overlaps.are_frequent(now),
-        }
-    }
-
     /// Which way the picked messages of a job take.
     pub(super) fn write_path(
         &self,
         shard: &Shard<impl Sink>,
+        deliveries: &Deliveries,
         job: &Job,
         picks: &[(usize, u64)],
         bands: &[(Band, Log, Permit)],
@@ -52,8 +46,15 @@ impl Publishes {
         });
         let now = shard.time.elapsed();
         let is_bulk = || now < publishing.bulk_until || sizes.clone().sum::<u64>() >= BULK;
-        let gains = self.may_share(shard, now)
-            && (shard.shared.shard_log == ShardLog::Always || !is_bulk());
+        let gains = match shard.shared.shard_log {
+            ShardLog::Always => true,
+            ShardLog::Never => false,
+            ShardLog::Auto => {
+                let shares = self.sharing.overlaps.are_frequent(now)
+                    || shares_with_leases(shard, deliveries, job.queue, bands);
+                shares && !is_bulk()
+            }
+        };
         if !gains && !shard.unmoved.is_used() {
             return WritePath::Own;
         }
@@ -127,6 +128,23 @@ impl Publishes {
             publishing.bulk_until = now + WINDOW;
         }
     }
+}
+
+/// Whether a queue's messages are to share a sync with their leases. That begins when receivers have drained the queue. It ends only with
+/// a backlog, because the way back to the queue's own log makes a publish wait for a move.
+fn shares_with_leases(
+    shard: &Shard<impl Sink>,
+    deliveries: &Deliveries,
+    queue: QueueId,
+    bands: &[(Band, Log, Permit)],
+) -> bool {
+    let goes_on = || {
+        bands.iter().any(|(band, ..)| shard.unmoved.has_unmoved((queue, *band)))
+            && shard.state.queue(queue).is_some_and(|state| state.counts().ready < BACKLOG)
+    };
+    bands.iter().all(|(band, ..)| band.turn() == Turn::Arrival)
+        && (deliveries.is_drained(shard, queue) || goes_on())
+        && deliveries.leases_staged(shard, queue)
 }
 
 /// Gives the next part of a chunk its offsets, and stages it behind `before`, the appends of the parts so far.

@@ -9,11 +9,11 @@ use crate::dedup::DedupEntry;
 use crate::event::Place;
 use crate::logs::{Log, Ticket};
 use crate::message::Life;
-use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{After, Shard, append_fault, confirmed_bytes};
-use plimsoll::Appended;
+use crate::owner::deliver::{Deliveries, Staged};
+use crate::owner::shard::{After, Amount, Loaded, Shard, append_fault, confirmed_bytes};
 use plimsoll::error::{AppendError, CommitError, Outcome};
 use plimsoll::permit::Permit;
+use plimsoll::{Appended, Offset};
 
 /// What a message counts in [`Publishes::stored_bytes`] beside its size, because small ones take time to read too.
 const MESSAGE_BYTES: u64 = 256;
@@ -47,6 +47,41 @@ pub(crate) enum PublishDone {
 }
 
 impl Publishes {
+    /// Lets receivers lease a chunk's messages at once, if a lease can become durable only together with them, or after them.
+    pub(super) fn offer(
+        &mut self,
+        shard: &Shard<impl Sink>,
+        deliveries: &mut Deliveries,
+        chunk: &Chunk,
+        appends: &[Append],
+    ) {
+        let (queue, messages) = (chunk.queue(), &chunk.job.messages);
+        let ([part], [Append::Staged(ticket)]) = (&chunk.parts[..], appends) else { return };
+        let first = match ticket {
+            _ if chunk.is_shared => part.first,
+            Ticket::Replicated(_) => ticket.expected_offset(),
+            Ticket::Local(_) if planted!("lease_beside_message") => ticket.expected_offset(),
+            Ticket::Local(_) => return,
+        };
+        if part.band.turn() != Turn::Arrival
+            || !chunk.job.written.is_empty()
+            || !deliveries.is_drained(shard, queue)
+            || !deliveries.leases_staged(shard, queue)
+        {
+            return;
+        }
+        let mut total = part.total - part.amount(messages).bytes;
+        let staged = part.picks.iter().zip(first.0..).map(|(pick, offset)| {
+            let message = &messages[pick.index];
+            let place = Place { band: part.band, offset: Offset(offset) };
+            total += message.size();
+            let loaded = Loaded::published(place, pick.seq, message, chunk.at, chunk.at.wall_ms);
+            Staged { loaded, total }
+        });
+        deliveries.offer_staged(queue, staged);
+        self.grown.insert(queue);
+    }
+
     /// Waits for the appends of a chunk, one for each of its parts.
     pub(super) fn append(
         &mut self,
@@ -256,6 +291,7 @@ impl Publishes {
                     Some(Ok(Published { seq, bytes: size, duplicate: false }));
             }
             let count = part.picks.len() as u64;
+            forget_leased(shard, &job, part);
             if let Some(mut state) = shard.state.queue_mut(queue) {
                 state.confirmed(part.band, part.first.plus(count), part.total, next);
                 let delayed = part.picks.iter().enumerate();
@@ -283,6 +319,7 @@ impl Publishes {
             self.wake_keys(&job, part);
             job.has_joined |= self.stored_unique(shard, deliveries, (&job, part), at);
         }
+        deliveries.forget_stored(shard, queue);
         shard.touch(queue);
         job
     }
@@ -312,6 +349,22 @@ impl Publishes {
             let Some(key) = job.messages[pick.index].key.clone() else { continue };
             self.woken.extend(self.key_waiters.take(job.queue, key));
         }
+    }
+}
+
+/// The messages of a durable part that were leased on their way to the disk are not staged any more.
+fn forget_leased(shard: &mut Shard<impl Sink>, job: &Job, part: &Part) {
+    let runtime = shard.queues.get_mut(&job.queue);
+    let Some(runtime) = runtime.filter(|runtime| !runtime.leased_staged.is_nothing()) else {
+        return;
+    };
+    let Some(band) = shard.state.queue(job.queue).and_then(|state| state.band(part.band)) else {
+        return;
+    };
+    let leased = part.placed(&job.messages).take_while(|(place, ..)| place.offset < band.end());
+    for (.., message) in leased {
+        let one = Amount { messages: 1, bytes: message.size() };
+        runtime.leased_staged = runtime.leased_staged.less(one);
     }
 }
 

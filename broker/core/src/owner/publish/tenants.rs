@@ -56,7 +56,7 @@ impl Publishes {
         let (settings, counts) = (&runtime.meta.settings, state.counts());
         let (max, there) = match turn {
             Turn::Due => (settings.max_delayed, counts.delayed + publishing.delaying().messages),
-            _ => (settings.max_queue_depth, counts.depth() + publishing.staged().messages),
+            _ => (settings.max_queue_depth, counts.depth() + publishing.staged(runtime).messages),
         };
         let then = there + picks.len() as u64;
         if !(1..=DEPTH_MAX).contains(&max) || then <= max / 2 {
@@ -152,7 +152,7 @@ impl Publishes {
             return;
         };
         let (settings, counts, staged) =
-            (&runtime.meta.settings, state.counts(), publishing.staged().messages);
+            (&runtime.meta.settings, state.counts(), publishing.staged(runtime).messages);
         let is_far =
             |there: u64, max: u64| there + staged <= max / 4 || !(1..=DEPTH_MAX).contains(&max);
         if is_far(counts.depth(), settings.max_queue_depth)

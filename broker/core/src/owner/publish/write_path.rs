@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(super) const MESSAGE_MAX: u64 = 32 << 10;
 /// A publish of so many bytes is worth a sync of its own.
 pub(super) const BULK: u64 = 64 << 10;
+/// With so many ready messages, a new one does not get its lease soon.
+pub(super) const BACKLOG: u64 = 1_000;
 /// How long evidence counts. A change of the way costs each queue a sync, so it must be rare.
 pub(super) const WINDOW: Duration = Duration::from_secs(1);
 /// So many publishes of a window, and a quarter of all, must meet one to another queue.

@@ -6,7 +6,7 @@ use crate::dedup::{self, CarriedEntry, saved};
 use crate::logs::Log;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{Shard, append_copy};
-use plimsoll::NewRecord;
+use plimsoll::{NewRecord, Offset};
 
 /// Keys are saved after so many bytes of messages.
 const SAVE_EVERY: u64 = 16 << 20;
@@ -31,6 +31,9 @@ impl Reclaimer {
             for (band, log) in runtime.own_logs() {
                 // The log may be further, with messages whose keys are only claimed.
                 let end = shard.state.queue(*queue).and_then(|state| Some(state.band(band)?.end()));
+                // So are those of messages that were leased on their way to the disk.
+                let end =
+                    end.map(|end| Offset(end.0.saturating_sub(runtime.leased_staged.messages)));
                 let Some(end) = end.filter(|end| *end > log.head()) else { continue };
                 entries.extend(shard.dedup.carry(*queue, band, end, at.boot_ms));
                 ends.push(((*queue, band), end));

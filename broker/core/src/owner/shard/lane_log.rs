@@ -63,9 +63,20 @@ impl LaneLog {
         unmoved.max(self.own.durable())
     }
 
+    /// All before this offset is durable or staged.
+    pub(crate) fn tail(&self) -> Offset {
+        let unmoved = self.unmoved.lock().end();
+        unmoved.unwrap_or_default().max(self.own.tail())
+    }
+
+    /// Whether a message is on its way to the disk. It may be leased already, but cannot be read yet.
+    pub(crate) fn is_staged(&self, offset: Offset) -> bool {
+        offset >= self.durable() && offset < self.tail()
+    }
+
     /// As [`Log::read_from`].
     pub(crate) fn read_from(&self, from: Offset) -> Result<LaneReader<'_>, ReadError> {
-        let is_unmoved = (self.own.durable()..=self.durable()).contains(&from);
+        let is_unmoved = from >= self.own.durable() && from <= self.tail().max(self.durable());
         let own = if is_unmoved { None } else { Some(self.own.read_from(from)?) };
         Ok(LaneReader { log: self, position: from, own, shard: EntryReader::new(&self.shard) })
     }

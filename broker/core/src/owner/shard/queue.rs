@@ -1,6 +1,6 @@
 //! What an owner keeps of a queue besides its state: its logs, what is read ahead of them, and what is wrong with them.
 
-use super::amount::Freed;
+use super::amount::{Amount, Freed};
 use super::lane_log::{LaneLog, SharedUnmoved};
 use crate::api::{
     Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
@@ -220,6 +220,8 @@ pub(crate) struct Runtime {
     /// Bands whose logs are there and not used, as files of the queue are missing.
     pub(crate) closed: Vec<Band>,
     pub(crate) freed: Freed,
+    /// Messages that the state has already, as they were leased on their way to the disk.
+    pub(crate) leased_staged: Amount,
     /// Why it cannot be read, since the last try, and when to try again.
     pub(crate) unreadable: Option<(String, Duration)>,
     /// A log that has failed, since it took nothing.
@@ -247,6 +249,7 @@ impl Runtime {
             lanes: BTreeMap::new(),
             closed: Vec::new(),
             freed: Freed::default(),
+            leased_staged: Amount::default(),
             unreadable: None,
             failed: None,
             totals: QueueTotals::default(),

@@ -124,9 +124,10 @@ impl Sources {
         Ok(Some(loaded))
     }
 
-    /// Its log is open.
+    /// Its log is open, and it can be read there.
     pub(crate) fn has(&self, one: &Wanted) -> bool {
-        one.relocated.is_some() || self.log(one.place.band).is_some()
+        one.relocated.is_some()
+            || self.log(one.place.band).is_some_and(|log| !log.is_staged(one.place.offset))
     }
 }
 
@@ -268,6 +269,7 @@ fn read_within(
         let at = place.offset;
         let record = match (relocated, sources.log(place.band)) {
             (Some(copy), _) => sources.read_relocated(place, copy),
+            (None, Some(log)) if log.is_staged(at) => continue,
             (None, Some(log)) => {
                 let there =
                     last.take().filter(|(band, of)| *band == place.band && of.position() == at);

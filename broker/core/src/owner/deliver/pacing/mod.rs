@@ -39,7 +39,7 @@ const INDEX_KEPT: Duration = Duration::from_secs(10 * 60);
 /// What an owner keeps for all its paced queues.
 #[derive(Debug, Default)]
 pub(super) struct Paced {
-    queues: BTreeSet<QueueId>,
+    pub(super) queues: BTreeSet<QueueId>,
     /// At least those of them that have a scheduler or a session.
     busy: BTreeSet<QueueId>,
     pass: Pass,

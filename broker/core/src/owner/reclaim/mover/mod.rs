@@ -13,7 +13,7 @@ use crate::api::Fault;
 use crate::event::{Entry, YoungEntry};
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
-use crate::owner::shard::{LaneId, Mode, Shard, append_fault, report_share};
+use crate::owner::shard::{LaneId, Mode, Shard, ShardLog, append_fault, report_share};
 use copy::{Failure, Round};
 use plimsoll::error::AppendError;
 use plimsoll::{Level, Offset, SegmentView, WriteClass};
@@ -49,12 +49,12 @@ impl Mover {
 
 impl Reclaimer {
     /// Begins a round if one is due.
-    pub(crate) fn move_messages(&mut self, shard: &mut Shard<impl Sink>, publishes: &Publishes) {
+    pub(crate) fn move_messages(&mut self, shard: &mut Shard<impl Sink>) {
         if !std::mem::take(&mut shard.unmoved.must_look) || shard.mode != Mode::Running {
             return;
         }
         let now = shard.time.elapsed();
-        if shard.unmoved.is_used() || publishes.may_share(shard, now) {
+        if shard.unmoved.is_used() || shard.shared.shard_log != ShardLog::Never {
             shard.unmoved.level = shard.shared.node.pressure().level;
         }
         let files = kept_files(shard);
