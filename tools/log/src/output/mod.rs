@@ -58,7 +58,19 @@ pub fn bulk() -> Result<BufWriter<File>, Failure> {
 /// Writes lines to standard output at once; styles are taken out where it is no terminal.
 pub fn line(text: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout().lock();
+    let text = if out.is_terminal() { harmless(&text.to_string()) } else { text.to_string() };
     writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
+}
+
+/// Escapes the characters that JSON leaves as they are, but that a terminal obeys: C1 controls, and those that turn the text's direction.
+fn harmless(text: &str) -> String {
+    let escaped = text.chars().map(|char| match char {
+        '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+            format!("\\u{:04x}", u32::from(char))
+        }
+        other => other.to_string(),
+    });
+    escaped.collect()
 }
 
 /// Standard output as the log of a command whose work must go on. Lines that cannot be written are dropped and counted, so this is
@@ -173,4 +185,17 @@ pub fn bar(len: Option<u64>, template: &str) -> ProgressBar {
     let style =
         ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(len, ProgressDrawTarget::stderr_with_hz(5)).with_style(style)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_on_a_terminal_keeps_its_value_and_gives_no_orders() {
+        let value = json!({ "job": "\u{9b}2Jä\u{202e}\u{1b}" });
+        let shown = harmless(&value.to_string());
+        assert_eq!(shown, r#"{"job":"\u009b2Jä\u202e\u001b"}"#);
+        assert_eq!(serde_json::from_str::<Value>(&shown).unwrap(), value);
+    }
 }
