@@ -84,6 +84,8 @@ pub enum Fault {
     ResetNamedAsCut,
     ShortenedBeforeRoll,
     UnusedSpaceKept,
+    ZerosOverLastBlock,
+    ReserveNotFilled,
 }
 
 impl Fault {
@@ -164,6 +166,8 @@ impl Fault {
         Self::ResetNamedAsCut,
         Self::ShortenedBeforeRoll,
         Self::UnusedSpaceKept,
+        Self::ZerosOverLastBlock,
+        Self::ReserveNotFilled,
     ];
 }
 

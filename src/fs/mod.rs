@@ -244,6 +244,19 @@ pub struct Write<'a> {
     pub bytes: &'a [u8],
 }
 
+/// Writes of zeros that cover `range`, which may be direct ones. Each is short: what comes in one call, the kernel may keep as one large
+/// page, and then each small write to it is dearer for as long as it stays in the cache.
+pub(crate) fn zeros(range: std::ops::Range<u64>) -> impl Iterator<Item = Write<'static>> {
+    const PIECE: usize = 64 << 10;
+    #[repr(align(4096))]
+    struct Aligned([u8; PIECE]);
+    static ZEROS: Aligned = Aligned([0; PIECE]);
+    range.clone().step_by(PIECE).map(move |position| {
+        let len = usize::try_from(range.end - position).unwrap_or(PIECE).min(PIECE);
+        Write { position, bytes: &ZEROS.0[..len] }
+    })
+}
+
 /// An open file. Closed when dropped.
 ///
 /// The three `raw` calls are what a system call does, short transfers and `EINTR` included; the provided ones finish
@@ -317,6 +330,13 @@ pub trait File: Debug + Send + Sync {
     #[doc(hidden)]
     fn owns_blocks(&self) -> bool {
         true
+    }
+
+    /// The first position from `from` on whose block is allocated and was never written. `None` if there is none, and on every file
+    /// system that is not known to take a write to such a block when it is full.
+    #[doc(hidden)]
+    fn first_unwritten(&self, _from: u64) -> Option<u64> {
+        None
     }
 
     /// Reads until `into` is full or the file ends; gives the number of bytes read.

@@ -239,6 +239,10 @@ impl File for OsFile {
     fn owns_blocks(&self) -> bool {
         backend::owns_blocks(&self.0)
     }
+
+    fn first_unwritten(&self, from: u64) -> Option<u64> {
+        backend::first_unwritten(&self.0, from)
+    }
 }
 
 /// Repeats a call that a signal interrupted before it did anything.

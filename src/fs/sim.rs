@@ -163,6 +163,7 @@ impl SimFileSystem {
             ops: 0,
             read_only: false,
             buffered_only: false,
+            tells_unwritten: false,
         };
         Self::of(disk)
     }
@@ -187,6 +188,12 @@ impl SimFileSystem {
     /// Whether files can be opened for direct writes, as they can at first.
     pub fn set_direct(&self, direct: bool) {
         hold(&self.machine).disk.buffered_only = !direct;
+    }
+
+    /// Whether files tell which of their blocks are only allocated, as on ext4 and XFS. At first they do not, so all get zeros.
+    #[doc(hidden)]
+    pub fn set_unwritten_extents(&self, tells: bool) {
+        hold(&self.machine).disk.tells_unwritten = tells;
     }
 
     // Preparing: none of these is an operation.

@@ -1,13 +1,15 @@
 //! Commits: one write and one sync for all who wait, led by one of them.
 
 use super::Shared;
+use super::fill::zeros_behind;
 use super::state::{Chunk, Segment, State, Status, parity};
 use crate::error::{DiskContext, DiskError, Outcome};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, WINDOW};
-use crate::fs::{Block, File, Write};
+use crate::fs::{Block, File, Write, zeros};
 use crate::planted::{self, Fault};
 use crate::segment::{Access, Spare, rename_in};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
@@ -53,6 +55,8 @@ struct Job {
     file: Option<Weak<dyn File>>,
     /// Its file takes the place, and the name, of an empty one.
     replaces: bool,
+    /// The log's commits are so small that zeros ahead of them pay.
+    is_small: bool,
     /// For a planted fault: the next chunk's header, written too early.
     #[allow(dead_code, reason = "read only where faults can be planted")]
     early: Option<Arc<Segment>>,
@@ -90,7 +94,7 @@ impl Shared {
         }
         loop {
             state.gather.commit_begins();
-            let Some(job) = Self::take_job(&mut state) else {
+            let Some(job) = self.take_job(&mut state) else {
                 state.leader = false;
                 return state;
             };
@@ -141,9 +145,10 @@ impl Shared {
         if self.gather_enabled { gather.waits(*sync_time, || self.clock.elapsed()) } else { None }
     }
 
-    fn take_job(state: &mut State) -> Option<Job> {
+    fn take_job(&self, state: &mut State) -> Option<Job> {
         let mut chunk = state.chunks.pop_front()?;
         state.in_flight = chunk.record_bytes;
+        state.commit_size.note(chunk.record_bytes, self.committing.begin(chunk.record_bytes));
         // Whole blocks are written, so that the kernel need not read the last one first.
         let unpadded = chunk.buffer.len();
         let padded = unpadded.next_multiple_of(BLOCK_LEN);
@@ -179,12 +184,21 @@ impl Shared {
             .flatten();
         chunk.padding = padded - unpadded;
         let replaces = chunk.spare.is_some() && Self::replaces(state, &chunk);
-        Some(Job { chunk, checkpoint, file, replaces, early })
+        Some(Job {
+            chunk,
+            checkpoint,
+            file,
+            replaces,
+            is_small: state.commit_size.is_small(),
+            early,
+        })
     }
 
     #[allow(clippy::result_large_err, reason = "the chunk comes back either way")]
     fn write(&self, mut job: Job) -> Result<Written, (Chunk, Failed)> {
-        match self.write_job(&mut job) {
+        let result = self.write_job(&mut job);
+        self.committing.end(job.chunk.record_bytes);
+        match result {
             Ok(()) => {
                 let end_position = job.chunk.end_position() - job.chunk.padding as u64;
                 Ok(Written { chunk: job.chunk, end_position, file: job.file })
@@ -234,7 +248,8 @@ impl Shared {
         // takes for leftovers behind a spare header.
         let header = begins && !planted::is(Fault::FirstCommitWithoutHeader);
         let header = header.then(|| Block(segment.header().encode()));
-        let synced = self.write_and_sync(&*file, header.as_ref(), &job.chunk, vouches);
+        let ahead = if job.is_small { zeros_behind(&job.chunk, &*file) } else { 0..0 };
+        let synced = self.write_and_sync(&*file, header.as_ref(), &job.chunk, ahead, vouches);
         // A file system that wants direct writes aligned in another way than it told: the file that the log heals into would
         // fail as this one did, and that is one failure too many.
         if file.is_direct()
@@ -280,10 +295,21 @@ impl Shared {
         file: &dyn File,
         header: Option<&Block>,
         chunk: &Chunk,
+        ahead: Range<u64>,
         vouches: bool,
     ) -> std::io::Result<()> {
         let data = Write { position: chunk.start, bytes: chunk.buffer.bytes() };
         let synced = match header {
+            _ if !ahead.is_empty() => {
+                if planted::is(Fault::ZerosOverLastBlock) {
+                    zeros(chunk.start..ahead.start)
+                        .try_for_each(|part| file.write_at(part.position, part.bytes))?;
+                }
+                let header = header.map(|block| Write { position: 0, bytes: &block.0 });
+                let mut writes = Vec::from_iter(header.into_iter().chain([data]));
+                zeros(ahead).for_each(|part| writes.push(part));
+                self.sync_with_faults(file, &writes)
+            }
             Some(block) if planted::is(Fault::FirstCommitSyncsRecordsOnly) => {
                 file.write_at(0, &block.0)?;
                 self.sync_with_faults(file, &[data])

@@ -7,6 +7,7 @@ mod checkpoint;
 mod commit;
 mod counts;
 mod cut;
+mod fill;
 mod follow;
 mod gather;
 mod heal;
@@ -36,6 +37,7 @@ mod usage;
 pub(crate) use buffer::BufferPool;
 pub(crate) use counts::CommitCounts;
 pub use counts::CommitStats;
+pub(crate) use fill::Committing;
 pub(crate) use index::Indexes;
 pub use offer::Commit;
 pub(crate) use open::Parts;
@@ -204,6 +206,7 @@ pub(crate) struct Shared {
     /// Commits go past the page cache where the file system can.
     direct: AtomicBool,
     counts: Arc<CommitCounts>,
+    committing: Arc<Committing>,
     recent: Recent,
     state: Mutex<State>,
     /// Held by calls that may hold appends back.

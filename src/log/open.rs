@@ -3,7 +3,7 @@
 use super::gather::Gather;
 use super::recent::{Recent, RecentBudget};
 use super::state::{Active, Segment, State, Status};
-use super::{BufferPool, CommitCounts, Helper, Indexes, Log, LogOptions, Shared};
+use super::{BufferPool, CommitCounts, Committing, Helper, Indexes, Log, LogOptions, Shared};
 use crate::clock::Clock;
 use crate::error::{DiskError, OpenError, Stopped};
 use crate::format::RECORDS_POSITION;
@@ -35,6 +35,7 @@ pub(crate) struct Parts {
     pub(crate) gather: bool,
     pub(crate) direct: bool,
     pub(crate) counts: Arc<CommitCounts>,
+    pub(crate) committing: Arc<Committing>,
     pub(crate) recent: Arc<RecentBudget>,
     /// The data directory's lock: held until the log can write no more, also when the node is gone before.
     pub(crate) lock: Arc<dyn Lock>,
@@ -88,6 +89,7 @@ impl Shared {
             gather_enabled: parts.gather,
             direct: AtomicBool::new(parts.direct),
             counts: parts.counts,
+            committing: parts.committing,
             recent: Recent::new(parts.recent),
             state: Mutex::new(state),
             rolling: Mutex::default(),
@@ -178,6 +180,7 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, end: Option<u64>) -> Se
         failed: AtomicBool::new(info.failed),
         committed: AtomicBool::new(true),
         durable: AtomicU64::new(end.unwrap_or(len.max(RECORDS_POSITION))),
+        written: AtomicU64::new(0),
         bookmark: Default::default(),
         summary: Default::default(),
     };
@@ -235,6 +238,7 @@ impl State {
             gather: Gather::default(),
             want_room: 0,
             sync_time: Duration::ZERO,
+            commit_size: Default::default(),
             healed_since_commit: false,
             commit_scheduled: false,
             prepare_scheduled: false,

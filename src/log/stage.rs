@@ -480,6 +480,7 @@ impl Shared {
             failed: AtomicBool::new(false),
             committed: AtomicBool::new(false),
             durable: AtomicU64::new(RECORDS_POSITION),
+            written: AtomicU64::new(0),
             bookmark: Default::default(),
             summary: Default::default(),
         })

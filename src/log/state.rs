@@ -45,6 +45,8 @@ pub(crate) struct Segment {
     pub(crate) committed: AtomicBool,
     /// Below this position all is durable; in a file that was sealed in an earlier life, all of it.
     pub(crate) durable: AtomicU64,
+    /// Commits that end below this position are known to find their blocks written.
+    pub(super) written: AtomicU64,
     pub(crate) bookmark: Bookmark,
     pub(super) summary: std::sync::Mutex<super::seek::Summary>,
 }
@@ -310,6 +312,7 @@ pub(crate) struct State {
     pub(crate) followers: u32,
     /// Smoothed time of a commit's write and sync.
     pub(crate) sync_time: Duration,
+    pub(super) commit_size: super::fill::CommitSize,
     pub(crate) healed_since_commit: bool,
     pub(crate) commit_scheduled: bool,
     pub(crate) prepare_scheduled: bool,

@@ -24,6 +24,7 @@ pub(super) struct DataDir {
     pub(super) trash: PathBuf,
     pub(super) source: Arc<Shelf>,
     pub(super) has_ballast: bool,
+    pub(super) committing: Arc<crate::log::Committing>,
     lock: Mutex<Option<Arc<dyn Lock>>>,
     /// Held while folders are made, and while empty ones are removed: else a log is made in one that is just going.
     folders: Mutex<Folders>,
@@ -99,6 +100,7 @@ impl DataDir {
             logs,
             trash: path.join("trash"),
             has_ballast: fs.keep_ballast(path),
+            committing: Arc::default(),
             source,
             lock: Mutex::new(Some(Arc::from(lock))),
             folders: Mutex::default(),

@@ -185,6 +185,7 @@ impl Inner {
             gather: self.options.gather,
             direct: self.options.direct_writes,
             counts: Arc::clone(&self.counts),
+            committing: Arc::clone(&dir.committing),
             recent: Arc::clone(&self.recent),
         })
     }

@@ -1,7 +1,8 @@
-//! Makes a segment file: allocated, written, and durable with its first header.
+//! Makes a segment file: allocated, filled with zeros where that is needed, and durable with its first header.
 
+use crate::format::RECORDS_POSITION;
 use crate::format::header::Header;
-use crate::fs::{File, FileSystem, Write};
+use crate::fs::{File, FileSystem, Write, zeros};
 use crate::planted::{self, Fault};
 use crate::types::{Generation, SizeClass};
 use std::io;
@@ -10,12 +11,6 @@ use std::sync::Arc;
 
 /// How much is written between two syncs, and in one step of the worker.
 const STRIDE: u64 = 1 << 20;
-
-/// How much is written in one call. What comes in one call, the kernel may keep as one large page, and then each small
-/// write to it is dearer for as long as it stays in the cache.
-const PIECE: usize = 64 << 10;
-
-static ZEROES: [u8; PIECE] = [0; PIECE];
 
 /// A file that is being made, under a temporary name: whatever ends this life, the next start removes it.
 #[derive(Debug)]
@@ -29,6 +24,8 @@ pub(super) struct Making {
     /// All of its space was had at once.
     pub(super) reserved: bool,
     written: u64,
+    /// How far it is filled with zeros.
+    fill_to: u64,
 }
 
 impl Making {
@@ -54,26 +51,28 @@ impl Making {
             tracing::debug!(path = %path.display(), %error, "no space is reserved, the file grows by writing");
         }
         let reserved = reserved.is_ok();
-        Ok(Self { path, file, class, capacity, device, reserved, written: 0 })
+        // Its log writes zeros if they pay (`log::fill`). But a tiny file may join the reserve, which must work on a thin device too.
+        let is_left_to_log = reserved
+            && (class > SizeClass::Tiny || planted::is(Fault::ReserveNotFilled))
+            && file.first_unwritten(0).is_some();
+        let fill_to = if is_left_to_log { RECORDS_POSITION } else { capacity };
+        Ok(Self { path, file, class, capacity, device, reserved, written: 0, fill_to })
     }
 
-    /// Writes the next part; `true` when the file is full. Written, not only allocated: space that was only reserved costs
-    /// a journal entry at each commit, and on some file systems is not there when it is needed.
+    /// Writes the next zeros; `true` after the last. On some file systems space that was only allocated is not there when it is needed.
     ///
     /// # Errors
     /// Of the write, or of the sync that follows it where the file is large: so much at once would hold up the syncs of
     /// commits.
     pub(super) fn step(&mut self) -> io::Result<bool> {
-        let end = self.capacity.min(self.written + STRIDE);
-        while self.written < end {
-            let left = usize::try_from(end - self.written).unwrap_or(PIECE).min(PIECE);
-            self.file.write_at(self.written, &ZEROES[..left])?;
-            self.written += left as u64;
-        }
-        if self.written < self.capacity {
+        let end = self.fill_to.min(self.written + STRIDE);
+        zeros(self.written..end)
+            .try_for_each(|part| self.file.write_at(part.position, part.bytes))?;
+        self.written = end;
+        if end < self.fill_to {
             self.file.sync()?;
         }
-        Ok(self.written == self.capacity)
+        Ok(end == self.fill_to)
     }
 
     /// Writes the header, and makes the whole file durable: its length and all of its content, before it gets a name in

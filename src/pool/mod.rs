@@ -1,7 +1,7 @@
 //! The node's spare pool: where segment files come from, and where they go.
 //!
-//! New logs and slow ones get files that are already written, so that a commit need not wait for the file system's journal
-//! to note new blocks. One place owns the spare bytes: it keeps them within a budget for each device, keeps some back for
+//! Files are used again, because a commit to blocks that were written before need not wait for the file system's journal.
+//! One place owns the spare bytes: it keeps them within a budget for each device, keeps some back for
 //! what must go on when the disk is full, and gives the rest up when they are wanted.
 //!
 //! A file is safe to use again, by any log, because each use has a generation of its own, in the header and in every

@@ -44,6 +44,7 @@ mod reserve;
 mod rooms;
 mod slow_sync;
 mod store;
+mod written;
 
 fn repository() -> &'static std::path::Path {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()

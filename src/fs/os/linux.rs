@@ -14,7 +14,7 @@ use super::{OsFile, Space, file_type, open_fd, refuse_irregular, retry};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, OFlag, fallocate};
 use nix::sys::stat::SFlag;
-use nix::sys::statfs::{FsType, TMPFS_MAGIC, fstatfs};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, TMPFS_MAGIC, fstatfs};
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
@@ -47,6 +47,15 @@ pub(super) fn owns_blocks(file: &File) -> bool {
                 || !fstatfs(file).is_ok_and(|system| system.filesystem_type() == TMPFS_MAGIC)
         }
     }
+}
+
+/// A write to an unwritten extent splits it, which may need a block for the file's map. ext4 and XFS hold blocks back for that:
+/// `EXT4_GET_BLOCKS_METADATA_NOFAIL` in `ext4_ext_handle_unwritten_extents`, and `XFS_TRANS_RESERVE` in `xfs_iomap_write_unwritten`.
+pub(super) fn first_unwritten(file: &File, from: u64) -> Option<u64> {
+    let kind = fstatfs(file).ok()?.filesystem_type();
+    [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC]
+        .contains(&kind)
+        .then(|| ioctl::first_unwritten(file, from))?
 }
 
 pub(super) fn begin_write_back(file: &File, position: u64, len: usize) {

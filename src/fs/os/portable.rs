@@ -44,6 +44,10 @@ pub(super) fn owns_blocks(_: &File) -> bool {
     true
 }
 
+pub(super) fn first_unwritten(_: &File, _from: u64) -> Option<u64> {
+    None
+}
+
 pub(super) fn random(bytes: &mut [u8]) -> io::Result<()> {
     // `libc` lacks it for musl.
     unsafe extern "C" {

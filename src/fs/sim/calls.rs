@@ -345,6 +345,12 @@ impl File for SimFile {
         done(go, machine.no_copy_on_write(self.inode))
     }
 
+    fn first_unwritten(&self, from: u64) -> Option<u64> {
+        let machine = hold(&self.fs);
+        let content = machine.disk.tree.content(self.inode).ok()?;
+        machine.disk.tells_unwritten.then(|| content.first_unwritten(from))?
+    }
+
     fn place(&self) -> io::Result<Option<u64>> {
         let (machine, go) = self.begin(OpKind::Place, 0, 0)?;
         done(go, Ok(machine.disk.tree.content(self.inode)?.place(self.inode)))

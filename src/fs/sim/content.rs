@@ -96,6 +96,13 @@ impl Content {
         self.blocks.contains(&0).then(|| base.wrapping_add(self.moves * PAGE as u64))
     }
 
+    /// See [`File::first_unwritten`](crate::fs::File::first_unwritten).
+    pub(super) fn first_unwritten(&self, from: u64) -> Option<u64> {
+        let page =
+            self.blocks.range(split(from).0..).find(|page| self.cached.page(**page).is_none())?;
+        Some(from.max((page * PAGE) as u64))
+    }
+
     pub(super) fn write(&mut self, position: u64, bytes: &[u8]) {
         if bytes.is_empty() {
             return;

@@ -30,6 +30,8 @@ pub(super) struct Disk {
     pub(super) read_only: bool,
     /// It has no direct writes.
     pub(super) buffered_only: bool,
+    /// It tells which blocks are allocated and not written.
+    pub(super) tells_unwritten: bool,
 }
 
 /// The disk, and who uses it now.

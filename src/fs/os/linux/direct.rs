@@ -4,7 +4,7 @@
 //! with `RWF_DSYNC`: on blocks that were written before it is one write and one flush of the device, or one write with forced
 //! unit access, and no commit of a journal. Elsewhere a sync follows the write.
 
-use super::{OsFile, dsync, open_fd, refuse_irregular};
+use super::{OsFile, dsync, open_fd, refuse_irregular, retry};
 use crate::fs::{Block, DIRECT_ALIGN, File, Write};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -120,6 +120,26 @@ impl DirectFile {
         }
         Ok(())
     }
+
+    /// Writes parts that follow each other in the file. In one call the device gets them together.
+    fn write_adjacent(&self, parts: &[Write<'_>]) -> io::Result<()> {
+        let mut done = 0;
+        if let [first, _, ..] = parts {
+            let slices = Vec::from_iter(parts.iter().map(|part| io::IoSlice::new(part.bytes)));
+            let position = libc::off_t::try_from(first.position).map_err(|_| Errno::EFBIG)?;
+            let count = libc::c_int::try_from(slices.len()).map_err(|_| Errno::EINVAL)?;
+            let fd = self.file.0.as_raw_fd();
+            // SAFETY: an `IoSlice` is an `iovec`. The kernel only reads the bytes, which outlive the call.
+            let call = || unsafe { libc::pwritev(fd, slices.as_ptr().cast(), count, position) };
+            done = retry(|| Errno::result(call()))?.unsigned_abs();
+        }
+        for part in parts {
+            let skipped = done.min(part.bytes.len());
+            self.write_at(part.position + skipped as u64, &part.bytes[skipped..])?;
+            done -= skipped;
+        }
+        Ok(())
+    }
 }
 
 impl File for DirectFile {
@@ -147,6 +167,10 @@ impl File for DirectFile {
         self.file.set_len(len)
     }
 
+    fn first_unwritten(&self, from: u64) -> Option<u64> {
+        self.file.first_unwritten(from)
+    }
+
     fn is_direct(&self) -> bool {
         true
     }
@@ -157,7 +181,9 @@ impl File for DirectFile {
         {
             return self.write_all_durably(write);
         }
-        writes.iter().try_for_each(|write| self.write_at(write.position, write.bytes))?;
+        writes
+            .chunk_by(|left, right| left.position + left.bytes.len() as u64 == right.position)
+            .try_for_each(|parts| self.write_adjacent(parts))?;
         self.sync()
     }
 }

@@ -12,6 +12,8 @@ const NO_COPY_ON_WRITE: libc::c_int = 0x0080_0000;
 const SYNC: u32 = 0x1;
 /// `FIEMAP_EXTENT_UNKNOWN`, `_DELALLOC`, `_DATA_INLINE`, `_DATA_TAIL`: the address means nothing, or not only this file.
 const NO_PLACE: u32 = 0x2 | 0x4 | 0x200 | 0x400;
+/// `FIEMAP_EXTENT_UNWRITTEN`: the blocks are allocated, and read as zeros.
+const UNWRITTEN: u32 = 0x800;
 /// `FIEMAP_EXTENT_SHARED`: another file or a snapshot has the same blocks.
 const SHARED: u32 = 0x2000;
 
@@ -128,6 +130,23 @@ pub(super) fn has_own_extents(file: impl AsFd, len: u64) -> nix::Result<bool> {
         start = covered.end;
     }
     Ok(true)
+}
+
+/// Where the first unwritten extent from `from` on begins, or `from` if that is within it.
+pub(super) fn first_unwritten(file: &std::fs::File, mut from: u64) -> Option<u64> {
+    let len = file.metadata().ok()?.len();
+    while from < len {
+        let Fiemap { mapped, extent, .. } = first_extent(file, from, len - from, 0).ok()?;
+        let end = extent.logical.saturating_add(extent.length);
+        if mapped == 0 || end <= from {
+            break;
+        }
+        if extent.flags & UNWRITTEN != 0 {
+            return Some(extent.logical.max(from));
+        }
+        from = end;
+    }
+    None
 }
 
 fn first_extent(file: impl AsFd, start: u64, length: u64, flags: u32) -> nix::Result<Fiemap> {

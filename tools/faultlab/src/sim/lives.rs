@@ -75,6 +75,8 @@ pub struct Met {
 
 /// Marks what is drawn for [`weather`].
 const WEATHER: u64 = 0x77_65_61;
+/// Marks what is drawn for unwritten extents.
+const EXTENTS: u64 = 0x65_78_74;
 
 /// What a run is made of, beside its lives.
 fn begin(run: &Run) -> (World, Habits, u64) {
@@ -112,6 +114,7 @@ fn begin(run: &Run) -> (World, Habits, u64) {
     world.fs.set_charges(acts::charges(random));
     // Drawn apart, so that a seed's lives are else the same.
     world.pressure = Random::of(&[seed, WEATHER]).below(4) == 0;
+    world.fs.set_unwritten_extents(Random::of(&[seed, EXTENTS]).below(2) == 0);
     if random.below(2) == 0 {
         world.options.limits.pool = acts::pool(random);
     }

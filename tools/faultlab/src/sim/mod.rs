@@ -12,6 +12,7 @@ pub mod crash;
 pub mod cuts;
 pub mod explore;
 pub mod faults;
+pub mod fill;
 pub mod lives;
 pub mod oracle;
 pub mod planted;
@@ -35,7 +36,7 @@ use explore::Plan;
 
 /// Every plan.
 pub fn all() -> impl Iterator<Item = &'static Plan> {
-    scripts::PLANS.iter().chain(pool::PLANS).chain(cuts::PLANS).chain(space::PLANS)
+    [scripts::PLANS, pool::PLANS, cuts::PLANS, space::PLANS, fill::PLANS].into_iter().flatten()
 }
 
 /// The plan of this name, if there is one.
@@ -155,4 +156,8 @@ plans! {
     retain
     shrink
     shrink_on_a_full_disk
+    fill_not_for_a_large_commit
+    fill_with_the_first_commit
+    fill_behind_records
+    fill_fails
 }

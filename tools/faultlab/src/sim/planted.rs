@@ -7,7 +7,7 @@ use super::checks;
 use super::commits::CommitPath;
 use super::explore::{Effort, explore};
 use super::lives::{self, Met, Run};
-use super::{plan, pressure, reuse, rules, space};
+use super::{fill, plan, pressure, reuse, rules, space};
 use plimsoll::planted::{self, Fault};
 
 /// Whether this build can switch a fault on.
@@ -252,6 +252,9 @@ planted! {
     planted_shortened_before_roll_is_caught: ShortenedBeforeRoll, By::Plan("shrink");
     planted_unused_space_kept_is_caught: UnusedSpaceKept,
         By::Check("files_fit_their_records", space::files_fit_their_records);
+    planted_zeros_over_last_block_is_caught: ZerosOverLastBlock, By::Plan("fill_behind_records");
+    planted_reserve_not_filled_is_caught: ReserveNotFilled,
+        By::Check("reserve_is_filled", fill::reserved_files_are_filled);
     planted_delete_without_sync_is_caught: DeleteWithoutSync, By::Plan("delete");
     planted_stamped_before_names_are_synced_is_caught: StampedBeforeNamesAreSynced,
         By::Plan("pool_give_up_fails");
