@@ -379,6 +379,7 @@ impl<L: Segments> LogWalker<L> {
         let mut open = RangeWalker::open(&self.log, range, start, wanted)?;
         let memory = std::mem::take(&mut self.memory);
         open.walker = open.walker.read_ahead(self.read_ahead).with_memory(memory);
+        open.walker.read_as_far_as(wanted);
         while open.walker.next_offset() < wanted {
             open.skip(&self.log, wanted)?;
         }

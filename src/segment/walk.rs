@@ -1,7 +1,7 @@
 //! Walks the records of a segment file, one after the other, from a position where one is expected.
 
 use crate::format::record::{self, HEADER_LEN, Parsed, RecordError, RecordHeader};
-use crate::format::{Key, header::Header};
+use crate::format::{Key, RECORDS_POSITION, header::Header};
 use crate::fs::File;
 use crate::types::{Generation, LogId, Offset};
 use std::io;
@@ -149,6 +149,20 @@ where
         self.ahead = memory.ahead.max(self.ahead).min(self.read_ahead);
         self.buffer = memory.buffer;
         self
+    }
+
+    /// Lets the next read reach the end of the record `wanted`, if those up to it are about as long as those before the walk. A read
+    /// that falls just short is followed by one of twice its size, into a new buffer.
+    pub(super) fn read_as_far_as(&mut self, wanted: Offset) {
+        let Some(between @ 1..) = wanted.0.checked_sub(self.next.0) else { return };
+        let before = self.position.saturating_sub(RECORDS_POSITION);
+        let average = before.checked_div(self.next.0.saturating_sub(self.base.0));
+        // Larger records are passed over without reading their bodies.
+        if let Some(average) = average.filter(|average| *average < FIRST as u64) {
+            let bytes = between.saturating_add(1).saturating_mul(average + average / 8);
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            self.ahead = self.ahead.max(bytes).min(self.read_ahead);
+        }
     }
 
     /// Ends the walk, and leaves its memory to the next one.

@@ -58,6 +58,27 @@ fn a_reader_that_keeps_up_reads_no_file() {
     assert!(node.stats().recent_bytes > 0);
 }
 
+/// That is how a broker delivers from a backlog of which 99% is throttled.
+#[test]
+fn a_look_at_every_hundredth_record_takes_one_read_each() {
+    let (fs, node) = node(0);
+    let log = open(&node, "a");
+    // A hundred records are a little longer than a reader's smallest read.
+    let records = [NewRecord::new(&[7; 136]); 100];
+    for _ in 0..100 {
+        log.publish(WriteClass::Publish, &records).unwrap();
+    }
+    fs.record(true);
+    for offset in (0..10_000).step_by(100).map(Offset) {
+        assert_eq!(log.read_from(offset).unwrap().next().unwrap().unwrap().offset, offset);
+    }
+    // A file that stayed open is traced under the name that it had as a spare.
+    let reads = fs.trace().iter().filter(|op| op.kind == OpKind::Read).count();
+    // The first look into a file may have to build its index.
+    let most = 100 + 3 * log.segments().len();
+    assert!((100..=most).contains(&reads), "{reads} reads, and {most} are allowed");
+}
+
 #[test]
 fn what_is_in_memory_is_what_is_in_the_file() {
     for lag in [1, 7, 100, 300] {
