@@ -17,6 +17,8 @@ const RECORD: u64 = 64;
 const FEW: u64 = 1_000;
 /// The reserve has room for so many more retries of each queue with a backlog.
 pub(super) const RETRIES_RESERVED: u64 = 100_000;
+/// And for so many more buckets of each of its throttles. Beyond them, snapshots on a full disk merge buckets.
+const BUCKETS_RESERVED: u64 = 100_000;
 
 /// The most messages that are dead or in flight.
 fn larger_entries(settings: &QueueSettings) -> u64 {
@@ -55,7 +57,7 @@ impl Queue {
         (
             now,
             ENTRY * coming
-                + bucket * self.keyed_throttles() * fresh
+                + bucket * self.keyed_throttles() * fresh.min(BUCKETS_RESERVED)
                 + MORE * larger.min(coming + entries),
         )
     }
@@ -95,5 +97,30 @@ impl Shard {
             .values()
             .map(|queue| queue.snapshot_size(bucket))
             .fold((own, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Band, QueueId, Seq};
+    use plimsoll::Offset;
+
+    #[test]
+    fn a_throttled_backlog_claims_no_more_once_it_is_long() {
+        let settings = serde_json::from_str(
+            r#"{"throttles":[{"name":"api","key":["customer"],"limits":[{"count":1,"per_ms":1000}]}]}"#,
+        );
+        let settings: QueueSettings = settings.unwrap();
+        let claim = |messages| {
+            let mut shard = Shard::new();
+            shard.add(QueueId(1), &settings);
+            let mut queue = shard.queue_mut(QueueId(1)).unwrap();
+            queue.confirmed(Band::DEFAULT, Offset(messages), messages, Seq(messages + 1));
+            drop(queue);
+            shard.snapshot_size().1
+        };
+        assert!(claim(50_000) > BUCKET * 50_000);
+        assert_eq!(claim(10_000_000), claim(1_000_000));
     }
 }
