@@ -62,8 +62,9 @@ impl Ticket {
         self.log.schedule_commit(&mut self.log.lock());
     }
 
-    /// Its task waits for nothing else, so commits [gather](super::gather::Gather) it as they do a thread that blocks.
-    pub(super) fn count_as_writer(&self) {
+    /// Says that its writer is likely to append again once it is confirmed, so the next commit may wait briefly, as for a thread that blocks.
+    #[doc(hidden)]
+    pub fn count_as_writer(&self) {
         let mut guard = self.log.lock();
         let state = &mut *guard;
         state.tasks[parity(self.seq)] += u32::from(state.durable <= self.first);

@@ -202,6 +202,14 @@ impl Ticket {
         }
     }
 
+    /// Lets the next commit wait briefly for whoever this one answers. Without that, a publisher and a worker whose acks go to the same
+    /// log would take turns, and each would wait for the other's sync.
+    pub(crate) fn count_as_writer(&self) {
+        if let Self::Local(ticket) = self {
+            ticket.count_as_writer();
+        }
+    }
+
     pub(crate) fn wait(self) -> Result<Appended, CommitError> {
         match self {
             Self::Local(ticket) => ticket.wait(),

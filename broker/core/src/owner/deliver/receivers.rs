@@ -286,12 +286,22 @@ impl Deliveries {
     /// Whether a receive waits that may have a message. One whose consumer holds all that it asked for may not, nor may a stream
     /// without credit.
     pub(crate) fn is_asked_for(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+        self.is_asked_for_with(shard, queue, 0)
+    }
+
+    /// The same if so many more messages were ready.
+    pub(super) fn is_asked_for_with(
+        &self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        more: u64,
+    ) -> bool {
         let mut waiting =
             self.queues.get(&queue).into_iter().flat_map(|own| own.receivers.present());
         waiting.any(|of| {
             of.wanted() > 0
                 && !self.holds_suspect(shard, queue, of)
-                && self.allowed(shard, queue, &of.ask).is_ok()
+                && self.allowed_with(shard, queue, &of.ask, more).is_ok()
         })
     }
 

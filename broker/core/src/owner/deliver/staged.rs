@@ -41,6 +41,11 @@ impl Deliveries {
             && shard.state.queue(queue).is_some_and(|state| state.counts().ready == 0)
     }
 
+    /// Whether the queue has nothing ready, and a waiting receiver may take the next message.
+    pub(crate) fn is_awaited(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+        self.is_drained(shard, queue) && self.is_asked_for_with(shard, queue, 1)
+    }
+
     /// Keeps messages for receivers until [`Self::forget_stored`].
     pub(crate) fn offer_staged(&mut self, queue: QueueId, messages: impl Iterator<Item = Staged>) {
         if let Some(own) = self.queues.get_mut(&queue) {

@@ -130,7 +130,7 @@ impl Publishes {
     }
 }
 
-/// Whether a queue's messages are to share a sync with their leases. That begins when receivers have drained the queue. It ends only with
+/// Whether a queue's messages are to share a sync with their leases. That begins when a receiver waits for the next one. It ends only with
 /// a backlog, because the way back to the queue's own log makes a publish wait for a move.
 fn shares_with_leases(
     shard: &Shard<impl Sink>,
@@ -143,7 +143,7 @@ fn shares_with_leases(
             && shard.state.queue(queue).is_some_and(|state| state.counts().ready < BACKLOG)
     };
     bands.iter().all(|(band, ..)| band.turn() == Turn::Arrival)
-        && (deliveries.is_drained(shard, queue) || goes_on())
+        && (goes_on() || deliveries.is_awaited(shard, queue))
         && deliveries.leases_staged(shard, queue)
 }
 

@@ -383,6 +383,7 @@ fn set_busy(shard: &mut Shard<impl Sink>, chunk: &Chunk, busy: bool) {
 /// Waits for the disk.
 async fn settle(number: u64, staged: Vec<Result<Ticket, AppendError>>, chunk: Chunk) -> Done {
     let mut results = Vec::with_capacity(staged.len());
+    staged.iter().flatten().for_each(Ticket::count_as_writer);
     for staged in staged {
         results.push(match staged {
             Ok(ticket) if planted!("answer_before_sync") => {

@@ -297,7 +297,10 @@ impl Journal {
         let at = self.next;
         self.next = at.plus(batch.len() as u64);
         self.flying.push_back((at, batch));
-        Box::pin(async move { JournalDone::Settled(ticket.await, at) })
+        Box::pin(async move {
+            ticket.count_as_writer();
+            JournalDone::Settled(ticket.await, at)
+        })
     }
 
     /// Answers all that is not staged: not written.
