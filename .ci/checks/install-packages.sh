@@ -15,6 +15,7 @@ readonly TOOLS=(
     mkfs.btrfs:btrfs-progs
     mkfs.exfat:exfatprogs  # names that ignore case
     mount.exfat-fuse:exfat-fuse
+    pkg-config:pkg-config  # the model of a cloud volume
     losetup:mount
     mount:mount
     cmp:diffutils
@@ -42,6 +43,7 @@ missing() {
         done
         # Debian has a part of what makes virtual environments in a package of its own.
         python3 -c 'import venv, ensurepip' 2>/dev/null || echo python3-venv
+        pkg-config --exists fuse3 2>/dev/null || echo libfuse3-dev
     } | sort -u
 }
 
