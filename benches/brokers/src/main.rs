@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "not the engine: measures it from outside")]
 
 mod calls;
+mod disks;
 mod judge;
 mod leaders;
 mod ledger;
@@ -27,6 +28,8 @@ mod process;
 mod quiet;
 #[path = "../../compare/src/stats.rs"]
 mod stats;
+#[path = "../../compare/src/volume.rs"]
+mod volume;
 
 use anyhow::{Context, Result};
 use clap::Parser;

@@ -2,6 +2,7 @@
 
 use crate::rows::{Clients, ROWS, Row};
 use crate::systems::Access;
+use crate::volume::FileSystem;
 use clap::{Parser, ValueEnum};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -41,6 +42,9 @@ pub(crate) struct Options {
     /// An existing directory on the disk in question. The servers' directories are made in it.
     #[arg(long, default_value = "/var/tmp")]
     pub(crate) dir: PathBuf,
+    /// Gives each node of each system a model of a cloud volume with this file system. Needs root.
+    #[arg(long, value_name = "FILE_SYSTEM", conflicts_with = "dir")]
+    pub(crate) volume: Option<FileSystem>,
     /// Leaves out the proof that each server syncs, which needs strace.
     #[arg(long)]
     pub(crate) no_proof: bool,
@@ -56,8 +60,8 @@ pub(crate) struct Options {
     /// Writes the results to this file as JSON, after each row.
     #[arg(long, value_name = "FILE")]
     pub(crate) save: Option<PathBuf>,
-    /// Takes saved results instead of measuring; repeat it to draw several runs in one picture.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["save", "only", "clients", "systems"])]
+    /// Takes saved results instead of measuring; repeat it to draw several runs in one picture, with different disks side by side.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["save", "only", "clients", "systems", "volume"])]
     pub(crate) load: Vec<PathBuf>,
     /// Draws the last build beside the best peer of each row, as SVG.
     #[arg(long, value_name = "FILE")]
@@ -144,8 +148,8 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 28);
-        assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 17);
+        assert_eq!(parse("").unwrap().parts().count(), 30);
+        assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 18);
         assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 2);
     }
 
@@ -172,6 +176,8 @@ mod tests {
             "--only x",
             "--only drain:x",
             "--plimsoll a=",
+            "--volume btrfs",
+            "--volume xfs --dir a",
         ] {
             assert!(parse(line).is_err(), "{line}");
         }

@@ -1,5 +1,6 @@
 //! Whether a server syncs for each publish that it confirms, as `strace` sees it.
 
+use crate::disks::Disks;
 use crate::leaders;
 use crate::ledger::Ledger;
 use crate::server::Server;
@@ -61,13 +62,13 @@ fn is_sync(line: &str) -> bool {
 }
 
 /// Counts the syncs of a server that is started for this alone, with the settings of the measured one.
-pub(crate) async fn syncs(system: &Arc<dyn System>, dir: &Path, nodes: usize) -> Result<Syncs> {
-    let (server, admin) = Server::start(&**system, dir, nodes, true).await?;
+pub(crate) async fn syncs(system: &Arc<dyn System>, disks: &Disks) -> Result<Syncs> {
+    let (server, admin) = Server::start(&**system, disks, true).await?;
     let count = |node| {
         let trace = std::fs::read_to_string(server.dir().join(trace(node)));
         trace.map(|trace| trace.lines().filter(|line| is_sync(line)).count())
     };
-    let counts = || (0..nodes).map(count).collect::<Result<Vec<_>, _>>();
+    let counts = || (0..server.ports.len()).map(count).collect::<Result<Vec<_>, _>>();
     admin.declare("proof").await?;
     let leaders = Arc::new(leaders::wait(&**system, &server, &["proof".to_owned()]).await?);
     let client = leaders::connect(system, &server, &leaders, 1).await?;

@@ -1,24 +1,12 @@
 //! All that was measured, by row, system and round.
 
+use crate::machine::Machine;
 use crate::prove::Syncs;
 use crate::rows::{Clients, Row};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Machine {
-    pub(crate) processor: String,
-    pub(crate) processors: usize,
-    pub(crate) memory_bytes: u64,
-    pub(crate) kernel: String,
-    pub(crate) file_system: String,
-    pub(crate) mount_options: String,
-    pub(crate) device: String,
-    pub(crate) load_before: f64,
-    pub(crate) note: Option<String>,
-}
 
 /// What a message costs a server, or its clients.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -33,6 +21,25 @@ pub(crate) struct Cost {
     pub(crate) calls: Option<f64>,
     /// Bytes to the disk.
     pub(crate) written: f64,
+}
+
+/// What block devices have done, with the file system's own work: reads and writes, and the bytes of each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Traffic {
+    pub(crate) requests: f64,
+    pub(crate) read: f64,
+    pub(crate) written: f64,
+}
+
+impl Traffic {
+    /// What was added since `before`: requests for each message, and bytes for each byte of payload.
+    pub(crate) fn cost(self, before: Self, messages: usize, payload: usize) -> Self {
+        Self {
+            requests: (self.requests - before.requests) / messages as f64,
+            read: (self.read - before.read) / payload as f64,
+            written: (self.written - before.written) / payload as f64,
+        }
+    }
 }
 
 /// Plimsoll's work in the background, by its metrics.
@@ -73,6 +80,10 @@ pub(crate) struct Turn {
     pub(crate) others: f64,
     pub(crate) server: Cost,
     pub(crate) client: Cost,
+    /// See [`Traffic::cost`].
+    pub(crate) device: Option<Traffic>,
+    /// Of a bare write and sync on its disk, just before a turn at a fixed rate.
+    pub(crate) sync_micros: Option<f64>,
     pub(crate) upkeep: Option<Upkeep>,
     /// From when a publish was due to its confirm, to its consumer, and to the pacer's waking for it.
     pub(crate) confirm: Waits,

@@ -126,7 +126,7 @@ const BATCHES: Row = Row { publishers: 4, batch: 100, target: [3.3, 1.5], ..ONE 
 const DRAIN: Row = Row { kind: Kind::Drain, consumers: 16, target: [1.2, 1.2], ..BATCHES };
 const PACED: Row = Row { kind: Kind::Latency, rate: 2_000, ..FLOWS };
 
-pub(crate) const ROWS: [Row; 15] = [
+pub(crate) const ROWS: [Row; 16] = [
     ONE,
     Row { id: "publish-16", title: "16 publishers", publishers: 16, target: [1.2, 1.0], ..ONE },
     Row { id: "publish-64", title: "64 publishers", publishers: 64, target: [2.2, 1.0], ..ONE },
@@ -151,6 +151,14 @@ pub(crate) const ROWS: [Row; 15] = [
         ..ONE
     },
     Row { id: "flow-16-large", title: "16 and 16, 64 KiB", size: 64 << 10, ..FLOW },
+    Row {
+        id: "latency-100",
+        title: "100 a second, 1 consumer",
+        kind: Kind::Latency,
+        consumers: 1,
+        rate: 100,
+        ..ONE
+    },
     Row { id: "latency-1000", title: "1,000 a second", kind: Kind::Latency, rate: 1_000, ..FLOW },
     Row { id: "latency-5000", title: "5,000 a second, 64 queues", rate: 5_000, ..PACED },
     Row { id: "latency-backlog", title: "2,000 a second, beside a backlog", unread: 16, ..PACED },

@@ -1,6 +1,7 @@
 //! Starts the systems and gives them turns: A B C, B C A, …
 
 use crate::calls::Calls;
+use crate::disks::Disks;
 use crate::options::Options;
 use crate::results::{About, Part, Results, Series, Turn, Upkeep};
 use crate::rows::{Clients, Kind, Row};
@@ -11,7 +12,6 @@ use crate::{judge, leaders, machine, process, prove, quiet, usage};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use nix::unistd::Pid;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -33,25 +33,27 @@ pub(crate) struct Running {
     /// Declares, counts and deletes; takes no part in the load.
     admin: Arc<dyn Client>,
     pub(crate) server: Server,
+    /// After the server, so that they are dropped after it.
+    pub(crate) disks: Disks,
     queues: Vec<String>,
     /// How many messages they must hold.
     stored: usize,
 }
 
 impl Running {
-    async fn start(found: Found, dir: &Path, nodes: usize, proof: bool) -> Result<(Self, About)> {
-        let syncs = if proof { Some(prove::syncs(&found.system, dir, nodes).await?) } else { None };
+    async fn start(found: Found, disks: Disks, proof: bool) -> Result<(Self, About)> {
+        let syncs = if proof { Some(prove::syncs(&found.system, &disks).await?) } else { None };
         // A peer's cluster or classic queue is measured all the same, and the results say what it lacks.
         if let Some(lack) = syncs.as_ref().and_then(prove::Syncs::lack)
-            && (nodes == 1 || !found.peer)
+            && (disks.dirs.len() == 1 || !found.peer)
             && found.name != systems::CLASSIC
         {
             bail!("not durable: {lack}");
         }
-        let (server, admin) = Server::start(&*found.system, dir, nodes, false).await?;
+        let (server, admin) = Server::start(&*found.system, &disks, false).await?;
         let about =
             About { name: found.name.clone(), version: found.system.version(&server)?, syncs };
-        Ok((Self { found, admin, server, queues: Vec::new(), stored: 0 }, about))
+        Ok((Self { found, admin, server, disks, queues: Vec::new(), stored: 0 }, about))
     }
 
     async fn declare(&mut self, prefix: &str, count: usize) -> Result<()> {
@@ -64,10 +66,17 @@ impl Running {
     }
 
     async fn delete(&mut self) -> Result<()> {
+        if self.queues.is_empty() {
+            return Ok(());
+        }
         for queue in std::mem::take(&mut self.queues) {
             self.admin.delete(&queue).await?;
         }
-        Ok(())
+        self.admin.free_space().await
+    }
+
+    fn sync_file_systems(&self) {
+        self.disks.distinct().into_iter().for_each(|dir| process::sync_file_system(dir));
     }
 
     pub(crate) fn upkeep(&self) -> Option<Upkeep> {
@@ -82,7 +91,7 @@ impl Running {
     pub(crate) async fn settle(&self) -> Result<(f64, bool)> {
         let begun = Instant::now();
         self.admin.tidy(&self.queues).await?;
-        process::sync_file_system(self.server.dir());
+        self.sync_file_systems();
         let asked = begun.elapsed();
         let (busy, rests) = usage::rest(&self.server.processes(), REST).await;
         Ok(((asked + busy).as_secs_f64(), rests))
@@ -123,14 +132,18 @@ impl Running {
         let load = Load::new(row, &clients, &self.queues).await?;
         // Declaring and deleting queues leave work too, which belongs to no turn.
         usage::rest(&[others, &self.server.processes()].concat(), REST).await;
-        process::sync_file_system(self.server.dir());
+        self.sync_file_systems();
+        self.disks.trim()?;
+        let sync_micros =
+            (row.kind == Kind::Latency).then(|| machine::sync_micros(self.server.dir()));
+        let sync_micros = sync_micros.transpose()?;
         let (begun, before) = (Instant::now(), usage::processor(others));
         let (turn, left) = load.measure(self, options).await?;
         let others = usage::processor(others).since(&before) / begun.elapsed().as_micros() as f64;
         try_join_all(clients.iter().map(|client| client.close())).await?;
         self.stored += left;
         self.check().await?;
-        Ok(Turn { others, ..turn })
+        Ok(Turn { others, sync_micros, ..turn })
     }
 }
 
@@ -203,8 +216,6 @@ async fn part(
 }
 
 pub(crate) async fn all(options: &Options) -> Result<Results> {
-    let dir =
-        options.dir.canonicalize().with_context(|| format!("--dir {}", options.dir.display()))?;
     let (found, missing) =
         systems::choose(&options.plimsoll, &options.access, &options.systems, options.nodes)?;
     for why in &missing {
@@ -218,8 +229,11 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
         Calls::start(&[Pid::this()])
             .context("--syscalls needs root, and `mount -t tracefs none /sys/kernel/tracing`")?;
     }
+    let disks = found.iter().map(|_| Disks::new(options.volume, &options.dir, options.nodes));
+    let disks = disks.collect::<Result<Vec<_>>>()?;
+    let dir = &disks[0].dirs[0];
     let mut results = Results {
-        machine: machine::look(&dir),
+        machine: machine::look(dir).with_context(|| dir.display().to_string())?,
         nodes: options.nodes,
         rounds: options.rounds(),
         length: options.length(),
@@ -230,10 +244,10 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
         failures: Vec::new(),
     };
     let mut running = Vec::new();
-    for found in found {
+    for (found, disks) in found.into_iter().zip(disks) {
         let name = found.name.clone();
         eprintln!("starting {name}");
-        let start = Running::start(found, &dir, options.nodes, !options.no_proof);
+        let start = Running::start(found, disks, !options.no_proof);
         match within(PATIENCE * options.nodes as u32, start).await {
             Ok((one, about)) => {
                 running.push(one);

@@ -1,5 +1,6 @@
-//! The processes, the ports and the directory of a server or a cluster. All go when it is dropped.
+//! The processes, the ports and the directories of a server or a cluster. All go when it is dropped.
 
+use crate::disks::Disks;
 use crate::systems::{Client, System};
 use crate::{leaders, prove, usage};
 use anyhow::{Context, Result, bail, ensure};
@@ -36,7 +37,8 @@ pub(crate) struct Server {
     pub(crate) user: Option<(u32, u32)>,
     traced: bool,
     children: Vec<Child>,
-    dir: TempDir,
+    /// One on each node's disk.
+    dirs: Vec<TempDir>,
 }
 
 /// Different ports of the loopback address that are free now.
@@ -55,37 +57,37 @@ pub(crate) fn find(program: &str) -> Result<PathBuf> {
 }
 
 impl Server {
-    /// Starts it in a new directory, under `strace` if `traced`. Returns when a client has connected, and a cluster has formed.
+    /// Starts it in new directories, under `strace` if `traced`. Returns when a client has connected, and a cluster has formed.
     pub(crate) async fn start(
         system: &dyn System,
-        within: &Path,
-        nodes: usize,
+        disks: &Disks,
         traced: bool,
     ) -> Result<(Self, Arc<dyn Client>)> {
-        if let Some(limit) = system.stuck_after().filter(|_| nodes > 1) {
+        if let Some(limit) = system.stuck_after().filter(|_| disks.dirs.len() > 1) {
             for _ in 0..RESTARTS {
-                match timeout(limit, Self::start_once(system, within, nodes, traced)).await {
+                match timeout(limit, Self::start_once(system, disks, traced)).await {
                     Ok(started) => return started,
                     Err(_) => eprintln!("no cluster after {limit:?}; starting it anew"),
                 }
             }
         }
-        Self::start_once(system, within, nodes, traced).await
+        Self::start_once(system, disks, traced).await
     }
 
     async fn start_once(
         system: &dyn System,
-        within: &Path,
-        nodes: usize,
+        disks: &Disks,
         traced: bool,
     ) -> Result<(Self, Arc<dyn Client>)> {
-        let dir = TempDir::with_prefix_in("plimsoll-brokers-", within)?;
+        let dirs = disks.dirs.iter().map(|dir| TempDir::with_prefix_in("plimsoll-brokers-", dir));
+        let dirs = dirs.collect::<Result<Vec<_>, _>>()?;
+        let nodes = dirs.len();
         let mut ports = free_ports(3 * nodes)?;
         let http_ports = ports.split_off(2 * nodes);
         let cluster_ports = ports.split_off(nodes);
         let (stop, children) = (Signal::SIGKILL, Vec::new());
         let mut server =
-            Self { ports, cluster_ports, http_ports, stop, user: None, traced, children, dir };
+            Self { ports, cluster_ports, http_ports, stop, user: None, traced, children, dirs };
         system.start(&mut server).await?;
         let begun = Instant::now();
         let client = loop {
@@ -123,8 +125,14 @@ impl Server {
         Ok(())
     }
 
+    /// Where its processes run, on the first node's disk.
     pub(crate) fn dir(&self) -> &Path {
-        self.dir.path()
+        self.dirs[0].path()
+    }
+
+    /// Where a node is to make its data directory.
+    pub(crate) fn data(&self, node: usize) -> PathBuf {
+        self.dirs[node].path().join("data")
     }
 
     /// The command for the program that stores the messages of a node.

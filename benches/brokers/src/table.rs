@@ -26,6 +26,11 @@ const COSTS: [Column; 9] = [
     ("wake-ups", |turn| Some(turn.client.wakeups), 2),
     ("syscalls", |turn| turn.client.calls, 2),
 ];
+const DEVICE: [Column; 3] = [
+    ("bytes written per payload byte", |turn| Some(turn.device?.written), 2),
+    ("bytes read", |turn| Some(turn.device?.read), 2),
+    ("requests per message", |turn| Some(turn.device?.requests), 3),
+];
 const WAITS: [Column; 4] = [
     ("confirm p50", |turn| Some(turn.confirm?[0]), 0),
     ("p99", |turn| Some(turn.confirm?[1]), 0),
@@ -38,6 +43,11 @@ const LATENCIES: [Column; 5] = [
     ("p99.9", |turn| Some(turn.way?[2]), 0),
     ("pacer late p50", |turn| Some(turn.late?[0]), 0),
     ("p99", |turn| Some(turn.late?[1]), 0),
+];
+const IN_WRITES: [Column; 3] = [
+    ("one write, µs", |turn| turn.sync_micros, 0),
+    ("p50", |turn| Some(turn.way?[0] / turn.sync_micros?), 2),
+    ("p99", |turn| Some(turn.way?[1] / turn.sync_micros?), 2),
 ];
 const DEFERRED: [Column; 6] = [
     ("load, s", |turn| Some(turn.seconds), 2),
@@ -211,16 +221,14 @@ fn list(title: &str, items: &[String]) -> String {
 fn setting(Results { machine, nodes, rounds, length, keep_queues, .. }: &Results) -> String {
     let queues = if *keep_queues { "the same" } else { "new" };
     format!(
-        "{} × {}, {} GiB, Linux {}, {} ({}) on {}, load {:.2}.\n\
+        "{} × {}, {} GiB, Linux {}, load {:.2}.\n{}\n\
          Nodes of each system: {nodes}. Rounds: {rounds}, with turns of {length:?} on {queues} queues. Figures are medians, with quartiles in brackets.\n",
         machine.processors,
         machine.processor,
         machine.memory_bytes >> 30,
         machine.kernel,
-        machine.file_system,
-        machine.mount_options,
-        machine.device,
         machine.load_before,
+        machine.disk(),
     )
 }
 
@@ -264,6 +272,7 @@ pub(crate) fn markdown(results: &Results) -> String {
             to_valkey,
         ),
         by_system(paced, "From due time to delivery at a fixed rate, in µs", &LATENCIES, keeps_up),
+        by_system(paced, "The same, in times of one write and its sync", &IN_WRITES, keeps_up),
         by_part(
             paced,
             "p99 over the best peer's",
@@ -274,6 +283,7 @@ pub(crate) fn markdown(results: &Results) -> String {
             remarks(part, results.rounds)
         }),
         by_system(all, "Costs of a message", &COSTS, |_| true),
+        by_system(all, "Work of the devices of all nodes", &DEVICE, |_| true),
         by_system(all, "Deferred work of a turn", &DEFERRED, |_| true),
         by_system(all, "Waits in µs", &WAITS, keeps_up),
         list("The machine was not quiet", &noise),
@@ -287,6 +297,7 @@ pub(crate) fn markdown(results: &Results) -> String {
 mod tests {
     use super::*;
     use crate::judge::tests::series;
+    use crate::results::Traffic;
     use crate::rows::{Clients, ROWS};
 
     #[test]
@@ -318,6 +329,35 @@ mod tests {
     }
 
     #[test]
+    fn a_turn_is_told_in_the_devices_work_and_in_times_of_a_write() {
+        let before = Traffic { requests: 5.0, read: 1.0, written: 100.0 };
+        let now = Traffic { requests: 25.0, read: 513.0, written: 25_700.0 };
+        let turn = Turn {
+            device: Some(now.cost(before, 10, 10_240)),
+            sync_micros: Some(1_200.0),
+            way: Some([1_800.0, 6_000.0, 9_000.0]),
+            ..Turn::default()
+        };
+        assert_eq!(DEVICE.map(|column| column.1(&turn)), [2.5, 0.05, 2.0].map(Some));
+        assert_eq!(IN_WRITES.map(|column| column.1(&turn)), [1_200.0, 1.5, 5.0].map(Some));
+    }
+
+    #[test]
+    fn a_run_that_was_saved_without_the_disks_figures_is_read() {
+        let cost = r#"{"processor":1,"switches":1,"wakeups":1,"written":1}"#;
+        let saved = format!(
+            r#"{{"machine":{{"processor":"p","processors":2,"memory_bytes":1,"kernel":"6","file_system":"ext4",
+            "mount_options":"rw","device":"/dev/a","load_before":0}},"nodes":1,"rounds":1,"length":{{"secs":5,"nanos":0}},
+            "keep_queues":false,"systems":[{{"name":"old","version":"1"}}],"missing":[],"failures":[],
+            "parts":[{{"row":"batches","clients":"Each","nodes":1,"series":[{{"system":"old","peer":false,"turns":[
+            {{"rate":4321,"rate_in_load":1,"seconds":5,"deferred":0,"restless":false,"others":0,"server":{cost},"client":{cost},
+            "behind":false}}]}}]}}]}}"#
+        );
+        let text = markdown(&serde_json::from_str(&saved).unwrap());
+        assert!(text.contains("ext4 (journal not known)") && text.contains("4,321"), "{text}");
+    }
+
+    #[test]
     fn a_cluster_has_targets_in_four_rows() {
         let verdicts = ROWS.map(|row| {
             let series = vec![series("new", false, &[14.]), series("nats", true, &[10.])];
@@ -325,6 +365,6 @@ mod tests {
             to_fastest(&part).remove(0).remove(3)
         });
         assert_eq!(verdicts[..4], ["1.5: MISSED"; 4]);
-        assert_eq!(verdicts[4..], ["-"; 11]);
+        assert_eq!(verdicts[4..], ["-"; 12]);
     }
 }

@@ -246,6 +246,7 @@ impl Load {
 
         let (before, ours) = (of.upkeep(), [Pid::this()]);
         let server = Meter::start(&of.server.processes(), options.syscalls)?;
+        let (traffic, early_unread) = (of.disks.traffic(), self.shared.unread.count());
         let client = Meter::start(&ours, options.syscalls)?;
         let (begun, mut sent) = (Instant::now(), Sent::default());
         match kind {
@@ -266,6 +267,10 @@ impl Load {
         let during = (kind == Kind::Latency).then(|| of.upkeep_since(before));
         let (deferred, rests) = of.settle().await?;
         let server = server.cost(&of.server.processes(), messages)?;
+        let unread = self.shared.unread.count() - early_unread;
+        let payload = messages * self.row.size + unread * UNREAD_SIZE;
+        let device = of.disks.traffic().zip(traffic);
+        let device = device.map(|(now, before)| now.cost(before, messages + unread, payload));
         let mut ways = self.shared.ways.lock().unwrap();
         let rate_in_load = messages as f64 / seconds;
         let turn = Turn {
@@ -277,6 +282,8 @@ impl Load {
             others: 0.0,
             server,
             client,
+            device,
+            sync_micros: None,
             upkeep: during.unwrap_or_else(|| of.upkeep_since(before)),
             confirm: waits(&mut sent.confirms),
             way: ways.get_mut(early..).filter(|_| kind != Kind::Drain).and_then(waits),

@@ -27,6 +27,7 @@ pub(crate) fn write(out: &Path, results: &Results) -> Result<(), Box<dyn Error>>
         "others_cpu",
         "steal_cpu",
         "noise",
+        "disk",
     ])?;
     for part in &results.parts {
         for series in &part.series {
@@ -65,5 +66,6 @@ fn row(results: &Results, part: &Part, series: &Series, round: usize) -> Vec<Str
         some(noise.map(|noise| noise.others)),
         some(noise.map(|noise| noise.steal)),
         notes.join("; "),
+        results.machine.disk(),
     ]
 }

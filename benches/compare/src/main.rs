@@ -16,6 +16,7 @@ mod shim;
 mod stats;
 mod systems;
 mod table;
+mod volume;
 mod workload;
 
 use clap::Parser;
@@ -24,6 +25,7 @@ use run::Setting;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use systems::System;
+use volume::Volume;
 use workload::{Scale, WORKLOADS, Workload};
 
 /// Measures the engine beside its peers and bare system calls, all in the same rounds.
@@ -45,6 +47,9 @@ struct Options {
     /// Where the data goes: it should be on the disk in question. [default: beside the program]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Measures on a model of a cloud volume with this file system, with the sizes of --quick. Needs root.
+    #[arg(long, value_name = "FILE_SYSTEM", conflicts_with = "dir")]
+    volume: Option<volume::FileSystem>,
     /// Where results.csv, results.json and results.svg go. [default: compare-results beside the program]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -108,14 +113,22 @@ fn measure(options: &Options) -> Result<bool, String> {
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let beside = |name: &str| program.with_file_name(name);
-    let dir = options.dir.clone().unwrap_or_else(|| beside("compare-data"));
+    let volume = options.volume.map(Volume::new).transpose();
+    let volume = volume.map_err(|error| format!("--volume: {error}"))?;
+    let dir = volume.as_ref().map(Volume::dir).or(options.dir.as_deref());
+    let dir = dir.map_or_else(|| beside("compare-data"), PathBuf::from);
     let out = options.out.clone().unwrap_or_else(|| beside("compare-results"));
     let _made = run::Made::dirs(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     std::fs::create_dir_all(&out).map_err(|error| format!("{}: {error}", out.display()))?;
-    let free = process::free_space(&dir);
+    let machine = machine::look(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    let scale = match machine.model {
+        _ if options.quick => Scale::quick(),
+        Some(_) => Scale::of_volume(),
+        None => Scale::full(process::free_space(&dir)),
+    };
     let setting = Setting {
         shim: shim::path()?,
-        scale: if options.quick { Scale::quick() } else { Scale::full(free) },
+        scale,
         rounds: options.rounds.unwrap_or(if options.quick { 3 } else { 9 }).max(1),
         dir,
     };
@@ -133,7 +146,7 @@ fn measure(options: &Options) -> Result<bool, String> {
         mode: system.mode,
     });
     let mut results = Results {
-        machine: machine::look(&setting.dir),
+        machine,
         versions: versions.collect(),
         rounds: setting.rounds,
         scale: setting.scale,
@@ -151,6 +164,7 @@ fn measure(options: &Options) -> Result<bool, String> {
         // After each, so that a run that is broken off has what it got.
         files::write(&out, &results).map_err(|error| error.to_string())?;
         plot::write(&out, &results).map_err(|error| error.to_string())?;
+        volume.iter().try_for_each(Volume::trim).map_err(|error| error.to_string())?;
     }
     println!("\nin {}", out.display());
     Ok(results.parts.iter().all(|part| part.absent.iter().all(|absent| !absent.failed)))

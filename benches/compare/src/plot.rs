@@ -63,7 +63,7 @@ pub(crate) fn write(out: &Path, results: &Results) -> Result<(), Box<dyn Error>>
         .map(|part| (part, bars(part)))
         .filter(|(_, bars)| !bars.is_empty())
         .collect();
-    let height: i32 = panels.iter().map(|(_, bars)| 64 + bars.len() as i32 * BAR).sum::<i32>() + 60;
+    let height: i32 = panels.iter().map(|(_, bars)| 64 + bars.len() as i32 * BAR).sum::<i32>() + 76;
     let path = out.join("results.svg");
     let root = SVGBackend::new(&path, (WIDTH, height as u32)).into_drawing_area();
     root.fill(&WHITE)?;
@@ -74,13 +74,19 @@ pub(crate) fn write(out: &Path, results: &Results) -> Result<(), Box<dyn Error>>
     let machine = &results.machine;
     root.draw(&Text::new(
         format!(
-            "Ratio in the same round, median and quartiles of {} rounds; {}, Linux {}, {}",
-            results.rounds, machine.processor, machine.kernel, machine.file_system
+            "Ratio in the same round, median and quartiles of {} rounds; {}, Linux {}",
+            results.rounds, machine.processor, machine.kernel
         ),
         (10, 12),
         small.clone().color(&grey),
     ))?;
-    let mut top = 40;
+    let model = machine
+        .model
+        .iter()
+        .map(|model| format!(", on a model of a cloud volume with {}", model.limits));
+    let disk = machine.file_system_and_sync() + &model.collect::<String>();
+    root.draw(&Text::new(disk, (10, 28), small.clone().color(&grey)))?;
+    let mut top = 56;
     for (part, bars) in &panels {
         let (_, reference) = judge::reference(part.of.kind);
         let better = if part.of.kind.more_is_better() { "" } else { "; less is better" };

@@ -1,23 +1,10 @@
 //! All that was measured, by workload, system and round.
 
 use crate::child::Turn;
+use crate::machine::Machine;
 use crate::quiet::Noise;
 use crate::workload::{Scale, Workload};
 use serde::Serialize;
-
-/// Where and with what.
-#[derive(Debug, Serialize)]
-pub(crate) struct Machine {
-    pub(crate) processor: String,
-    pub(crate) processors: usize,
-    pub(crate) memory_bytes: u64,
-    pub(crate) kernel: String,
-    pub(crate) file_system: String,
-    pub(crate) mount_options: String,
-    pub(crate) device: String,
-    pub(crate) load_before: f64,
-    pub(crate) note: Option<String>,
-}
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Series {

@@ -1,20 +1,14 @@
 //! The table on standard output.
 
 use crate::judge;
-use crate::results::{Machine, Part, Version};
+use crate::machine::Machine;
+use crate::results::{Part, Version};
 use crate::stats::Rounds;
 use crate::workload::Measure;
 
 pub(crate) fn start(machine: &Machine, versions: &[Version], rounds: usize) {
-    println!(
-        "{} x {}, Linux {}, {} ({}) on {}",
-        machine.processors,
-        machine.processor,
-        machine.kernel,
-        machine.file_system,
-        machine.mount_options,
-        machine.device
-    );
+    println!("{} x {}, Linux {}", machine.processors, machine.processor, machine.kernel);
+    println!("{}", machine.disk());
     let plural = if rounds == 1 { "" } else { "s" };
     println!(
         "{rounds} round{plural}, systems in turns; ratio: of the same round, median [quartiles]"

@@ -156,6 +156,12 @@ impl Scale {
         }
     }
 
+    /// For a model of a volume, which has only 16 GiB and writes slowly: full turns, and the small sizes.
+    pub(crate) fn of_volume() -> Self {
+        let Self { turn_ms, slow_turn_ms, .. } = Self::full(0);
+        Self { turn_ms, slow_turn_ms, ..Self::quick() }
+    }
+
     /// For a first look.
     pub(crate) fn quick() -> Self {
         Self {

@@ -61,6 +61,10 @@ pub(crate) trait Client: Send + Sync {
     async fn tidy(&self, _queues: &[String]) -> Result<()> {
         Ok(())
     }
+    /// Frees the space of deleted queues, if the server does not do that by itself. It is not measured.
+    async fn free_space(&self) -> Result<()> {
+        Ok(())
+    }
     /// For a client that needs more than to be dropped.
     async fn close(&self) -> Result<()> {
         Ok(())

@@ -34,9 +34,9 @@ pub(super) fn find() -> Result<Box<dyn System>> {
 }
 
 fn settings(server: &Server, node: usize) -> String {
-    let port = server.ports[node];
+    let (port, data) = (server.ports[node], server.data(node));
     let mut settings = format!(
-        "listen: 127.0.0.1:{port}\njetstream {{ store_dir: data-{node}, sync_interval: always }}\n"
+        "listen: 127.0.0.1:{port}\njetstream {{ store_dir: {data:?}, sync_interval: always }}\n"
     );
     if server.ports.len() > 1 {
         let others =

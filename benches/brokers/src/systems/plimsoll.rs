@@ -140,7 +140,7 @@ impl System for Plimsoll {
                 command.args(["--amqp", &address(server.ports[node])]);
             }
             if server.ports.len() > 1 {
-                command.args(["--data", &format!("data-{node}")]);
+                command.arg("--data").arg(server.data(node));
                 command.args(["--cluster", &address(server.cluster_ports[node])]);
                 command.arg("--secret-file").arg(file("secret"));
             }

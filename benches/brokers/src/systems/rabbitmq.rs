@@ -102,6 +102,7 @@ impl System for RabbitMq {
             std::fs::write(&file, settings(&server.ports, node))?;
             let mut command = server.command(&self.program, node);
             isolate(&mut command, server)?;
+            command.env("RABBITMQ_MNESIA_BASE", server.data(node));
             command.env("RABBITMQ_CONFIG_FILE", file).envs([
                 ("RABBITMQ_NODENAME", &*node_name(port)),
                 ("RABBITMQ_DIST_PORT", &server.cluster_ports[node].to_string()),

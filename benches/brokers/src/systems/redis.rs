@@ -14,6 +14,7 @@ use redis::streams::{
 use redis::{AsyncCommands, AsyncConnectionConfig, IntoConnectionInfo, Value};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 const GROUP: &str = "workers";
 const FIELD: &str = "p";
@@ -71,6 +72,20 @@ impl Client for Connected {
 
     async fn delete(&self, queue: &str) -> Result<()> {
         Ok(self.connection.clone().del(queue).await?)
+    }
+
+    /// Its log keeps every message until it is rewritten.
+    async fn free_space(&self) -> Result<()> {
+        let mut connection = self.connection.clone();
+        redis::cmd("BGREWRITEAOF").exec_async(&mut connection).await?;
+        loop {
+            let info: String =
+                redis::cmd("INFO").arg("persistence").query_async(&mut connection).await?;
+            if info.contains("aof_rewrite_in_progress:0") {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// An acknowledged entry stays in its stream, so this counts what is pending or was never read.
