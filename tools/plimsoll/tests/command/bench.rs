@@ -86,6 +86,19 @@ fn it_tells_all_in_one_object_and_leaves_nothing_behind() {
     let histogram = rows(&told["sync_histogram"]);
     let counted: u64 = histogram.iter().map(|bucket| bucket["count"].as_u64().unwrap()).sum();
     assert_eq!(Value::from(counted), ways[0]["samples"], "each sample is in one bucket");
+    let broker = &told["broker"];
+    if broker.is_null() {
+        let is_unreal = |row: &Value| row["p50_us"].as_f64().is_some_and(|micros| micros <= 5.0);
+        assert!(ways.iter().any(is_unreal), "only a disk without syncs has no verdict: {told}");
+        return;
+    }
+    assert_eq!(rows(&broker["loads"]).len(), 4, "{broker}");
+    for load in rows(&broker["loads"]) {
+        let rate = |name: &str| load[name].as_f64().unwrap();
+        let lowest = rate("by_latency").min(rate("by_requests")).min(rate("by_bytes"));
+        assert!(lowest > 0.0 && rate("messages_per_second") == lowest, "{load}");
+        assert!(load[format!("by_{}", load["limited_by"].as_str().unwrap())].is_f64(), "{load}");
+    }
 }
 
 #[test]
@@ -116,6 +129,7 @@ fn one_part_alone_is_told_as_a_text() {
         engine.text().contains("16 logs, a writer each") && engine.text().contains("commits by")
     );
     assert!(!engine.text().contains("Ways of committing"));
+    assert!(!engine.text().contains("allows a broker"));
     assert_eq!(names(&dir.path("")), [""; 0]);
 }
 

@@ -267,6 +267,29 @@ pub(crate) fn cases(folder: &Path) -> Result<Vec<Case>, Failure> {
     Ok(all)
 }
 
+/// What a disk keeps up for longer than a turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sustained {
+    pub(crate) requests_per_second: f64,
+    pub(crate) bytes_per_second: f64,
+}
+
+/// Runs two of the [`cases`] for the time of `limit` each.
+pub(crate) fn sustained(
+    cases: &mut [Case],
+    limit: Limit<'_>,
+) -> Result<Option<Sustained>, Failure> {
+    let mut rate = |name: String| match cases.iter_mut().find(|case| case.name() == name) {
+        Some(case) => case.sustain(limit),
+        None => Ok(None),
+    };
+    let both = rate(parallel_name(THREADS_MAX))?.zip(rate(floor(SEQUENTIAL_WRITE))?);
+    Ok(both.map(|(requests_per_second, writes)| Sustained {
+        requests_per_second,
+        bytes_per_second: writes * SEQUENTIAL_WRITE as f64,
+    }))
+}
+
 /// What one writer of the engine is held against.
 pub(crate) fn beside(folder: &Path, size: usize) -> Result<Case, Failure> {
     one(folder, Group::Beside, (Way::Plain, Before::Written), size, FILE_LEN)

@@ -2,6 +2,7 @@
 
 use super::report::{Report, rate};
 use super::turns::{Case, Group};
+use super::verdict::{Disk, about};
 use serde_json::{Value, json};
 
 /// The object.
@@ -36,6 +37,7 @@ pub(crate) fn report(report: &Report) -> Value {
         "cpus": machine.cpus,
         "file_system": {
             "type": mount.map(|mount| &mount.kind),
+            "journal": machine.journal,
             "options": mount.map(|mount| &mount.options),
             "total_bytes": report.space.total,
             "free_bytes": report.space.available,
@@ -71,6 +73,26 @@ pub(crate) fn report(report: &Report) -> Value {
         "engine": engine,
         "sync_histogram": report.histogram().iter().map(bucket).collect::<Vec<Value>>(),
         "meaning": report.meaning(),
+        "broker": report.disk().map(broker),
+    })
+}
+
+fn broker(disk: Disk) -> Value {
+    let loads = disk.rates().map(|rates| {
+        json!({
+            "what": rates.load.name,
+            "limited_by": rates.cause().name(),
+            "messages_per_second": about(rates.lowest()),
+            "by_latency": about(rates.by_latency),
+            "by_requests": about(rates.by_requests),
+            "by_bytes": about(rates.by_bytes),
+        })
+    });
+    json!({
+        "write_us": micros(disk.write_nanos),
+        "requests_per_second": disk.requests_per_second.round(),
+        "bytes_per_second": disk.bytes_per_second.round(),
+        "loads": loads,
     })
 }
 

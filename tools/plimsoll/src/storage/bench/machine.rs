@@ -12,6 +12,8 @@ pub(crate) struct Machine {
     pub(crate) kernel: Option<String>,
     pub(crate) cpus: usize,
     pub(crate) mount: Option<Mount>,
+    /// Whether the file system has one. Known of ext4 and XFS.
+    pub(crate) journal: Option<bool>,
     pub(crate) device: Device,
 }
 
@@ -51,6 +53,7 @@ impl Machine {
             kernel: text("/proc/sys/kernel/osrelease".as_ref()),
             cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
             device: numbers.into_iter().flatten().find_map(device).unwrap_or_default(),
+            journal: mount.as_ref().zip(own).and_then(|(mount, own)| journal(&mount.kind, own)),
             mount,
         }
     }
@@ -101,6 +104,15 @@ fn is_of_syncs(option: &str) -> bool {
     ];
     const BEGIN: [&str; 5] = ["barrier=", "data=", "commit=", "compress", "discard="];
     WHOLE.contains(&option) || BEGIN.iter().any(|begin| option.starts_with(begin))
+}
+
+fn journal(kind: &str, device: u64) -> Option<bool> {
+    if kind == "xfs" {
+        return Some(true);
+    }
+    let device = fs::read_link(format!("/sys/dev/block/{}", device_number(device))).ok()?;
+    let task = text(&Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task"))?;
+    Some(task != "<none>")
 }
 
 /// Of a block device or the disk that it is a part of.

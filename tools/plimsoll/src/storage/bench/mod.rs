@@ -11,6 +11,7 @@ mod report;
 mod show;
 mod stats;
 mod turns;
+mod verdict;
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -30,7 +31,8 @@ use turns::{Case, Limit};
 /// Measure a disk, and the engine on it
 ///
 /// Compares ways of committing (write and sync), then syncs in parallel, and then the engine's appends with bare system calls. The cases
-/// alternate every few milliseconds, so that compared cases run under the same conditions.
+/// alternate every few milliseconds, so that compared cases run under the same conditions. The report ends with an estimate of whether
+/// the disk's latency, requests or bytes will limit a broker, and at what rate.
 ///
 /// DIR is an existing directory on the disk, and not a data directory. The command makes a folder `plimsoll-bench.1` (or the next
 /// number) in it, and removes it at the end, also after an error, SIGINT or SIGTERM. A second signal ends the command at once and
@@ -41,7 +43,7 @@ use turns::{Case, Limit};
 #[command(after_help = "\
 With --json it is one object:
   version, kernel, cpus
-  file_system     type, options (those about syncs), total_bytes, free_bytes
+  file_system     type, journal, options (those about syncs), total_bytes, free_bytes
   device          logical_block_bytes, physical_block_bytes, write_cache, fua, rotational
   seconds, rounds, turn_ms
   machine         cpus, cpu_percent (of all their time, while it measured), memory_total_bytes,
@@ -53,6 +55,9 @@ With --json it is one object:
   engine          commits_by, delayed_ms, cases: rows
   sync_histogram  from_us, to_us, count
   meaning         a sentence
+  broker          write_us, requests_per_second, bytes_per_second: what the estimate rests on;
+                  loads: what, limited_by (latency, requests or bytes), messages_per_second, and
+                  the rate that each limit allows: by_latency, by_requests, by_bytes
 A row has what, file, bytes, threads, supported, why_not, per_second (median of the rounds),
 samples, p50_us, p90_us, p99_us, p999_us, max_us, and beside, beside_per_second, ratio,
 ratio_spread: what it is held against, the median ratio to that in the same round, and the
@@ -81,7 +86,7 @@ pub(crate) struct Bench {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Ways of committing, syncs in parallel, sequential writing
+    /// Ways of committing, syncs in parallel, sequential writing, and what limits a broker
     Disk,
     /// Appends to logs, and the system calls that they are compared with
     Engine,
@@ -89,6 +94,8 @@ enum Part {
 
 /// Of the run's time, what closing and removing may take.
 const LAST: Duration = Duration::from_millis(500);
+/// The run's time over that of each of the two sustained loads.
+const SUSTAINED: u32 = 10;
 
 impl Bench {
     /// Runs it.
@@ -143,6 +150,7 @@ impl Bench {
             quiet: None,
             usage: Usage::default(),
             engine: None,
+            sustained: None,
             cases: Vec::new(),
         };
         if self.measures(Part::Disk) {
@@ -171,7 +179,9 @@ impl Bench {
         interrupt: &Interrupt,
         begun: Instant,
     ) -> Result<(), Failure> {
-        let end = begun + Duration::from_secs(self.seconds.into()) - LAST;
+        let all = Duration::from_secs(self.seconds.into());
+        let sustained = if self.measures(Part::Disk) { all / SUSTAINED } else { Duration::ZERO };
+        let end = begun + all - LAST - 2 * sustained;
         let left = end.saturating_duration_since(Instant::now());
         let cases: &mut [Case] = &mut report.cases;
         report.turn = turns::turn_time(left, cases.len());
@@ -180,6 +190,9 @@ impl Bench {
         meter.read();
         let first = Instant::now();
         report.rounds = turns::run(cases, Limit { time: report.turn, interrupt }, end)?;
+        if self.measures(Part::Disk) {
+            report.sustained = disk::sustained(cases, Limit { time: sustained, interrupt })?;
+        }
         report.quiet = before.zip(Ticks::now()).and_then(|(before, after)| before.until(&after));
         // Little time is left for measuring where preparing took most of it.
         std::thread::sleep(SHORTEST.saturating_sub(first.elapsed()));

@@ -5,6 +5,7 @@ use super::machine::Machine;
 use super::quiet::Quiet;
 use super::stats::{Bucket, Middle, Percentiles, middle};
 use super::turns::{Case, Group};
+use super::verdict::Disk;
 use plimsoll::fs::Space;
 use plimsoll_broker::machine::Usage;
 use std::time::Duration;
@@ -24,6 +25,8 @@ pub(crate) struct Report {
     /// `None` where the engine was not measured.
     pub(crate) engine: Option<Engine>,
     pub(crate) cases: Vec<Case>,
+    /// `None` where the disk was not measured.
+    pub(crate) sustained: Option<disk::Sustained>,
 }
 
 /// What the engine says of itself.
@@ -67,6 +70,19 @@ impl Report {
     /// Of syncs.
     pub(crate) fn histogram(&self) -> Vec<Bucket> {
         self.syncs().map(|case| case.latencies.buckets()).unwrap_or_default()
+    }
+
+    /// What a broker would meet here; `None` where syncs are not real. The engine commits directly where it can, so the
+    /// fastest way counts.
+    pub(crate) fn disk(&self) -> Option<Disk> {
+        let disk::Sustained { requests_per_second, bytes_per_second } = self.sustained?;
+        let small = self.of(Group::Ways).filter(|case| case.bytes == SIZE);
+        let write_nanos = small.filter_map(|case| case.latencies.percentiles().p50).min()?;
+        (write_nanos >= SYNC_MIN).then_some(Disk {
+            write_nanos,
+            requests_per_second,
+            bytes_per_second,
+        })
     }
 
     /// What syncs are like here, in a sentence.

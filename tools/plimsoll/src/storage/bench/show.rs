@@ -4,6 +4,7 @@ use super::quiet::Quiet;
 use super::report::{Report, rate, time};
 use super::stats::Bucket;
 use super::turns::{Case, Group};
+use super::verdict::{Disk, about};
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{BAD, BOLD, ODD, styled};
@@ -45,6 +46,29 @@ pub(crate) fn report(report: &Report) -> Vec<String> {
     out.push(String::new());
     out.extend(LEGEND.map(str::to_owned));
     out.extend(report.meaning().map(|sentence| format!("\n{sentence}")));
+    if let Some(disk) = report.disk() {
+        out.extend([
+            String::new(),
+            styled(BOLD, "What this disk allows a broker, with messages of 1 KiB"),
+        ]);
+        out.extend(verdict(disk));
+    }
+    out
+}
+
+fn verdict(disk: Disk) -> Vec<String> {
+    let mut out = vec![format!(
+        "  A write takes {}. The disk sustains {} requests and {} a second.",
+        time(disk.write_nanos),
+        thousands(whole(about(disk.requests_per_second))),
+        size(whole(disk.bytes_per_second)),
+    )];
+    out.extend(disk.rates().map(|rates| {
+        let (load, cause) = (rates.load.name, rates.cause().name());
+        let rate = thousands(whole(about(rates.lowest())));
+        format!("  {load}: up to about {rate} messages a second, limited by the disk's {cause}.")
+    }));
+    out.push("  Consumers and a growing backlog add writes. On a fast disk, the processors limit a broker first.".to_owned());
     out
 }
 
@@ -59,8 +83,13 @@ fn header(report: &Report) -> Vec<String> {
         row("machine", &format!("Linux {kernel}, {cpus}")),
     ];
     let kind = machine.mount.as_ref().map_or_else(unknown, |mount| {
-        let options = mount.options.join(",");
-        if options.is_empty() { mount.kind.clone() } else { format!("{} ({options})", mount.kind) }
+        let journal = match machine.journal {
+            Some(true) => " with a journal",
+            Some(false) => " without a journal",
+            None => "",
+        };
+        let (kind, options) = (format!("{}{journal}", mount.kind), mount.options.join(","));
+        if options.is_empty() { kind } else { format!("{kind} ({options})") }
     });
     let (total, free) = (size(report.space.total), size(report.space.available));
     out.push(row("file system", &format!("{kind}, {total}, {free} free")));
@@ -236,6 +265,25 @@ mod tests {
             ]
         );
         assert!(bars(&[]).is_empty());
+    }
+
+    #[test]
+    fn the_verdict_names_each_limit_and_its_rate() {
+        let told = verdict(Disk {
+            write_nanos: 1_250_000,
+            requests_per_second: 3_004.0,
+            bytes_per_second: f64::from(125 << 20),
+        });
+        assert_eq!(
+            told[..5],
+            [
+                "  A write takes 1.2 ms. The disk sustains 3,000 requests and 125 MiB a second.",
+                "  1 publisher: up to about 800 messages a second, limited by the disk's latency.",
+                "  64 publishers: up to about 26,000 messages a second, limited by the disk's latency.",
+                "  64 publishers, 8 shards: up to about 12,000 messages a second, limited by the disk's requests.",
+                "  4 publishers, batches of 100: up to about 130,000 messages a second, limited by the disk's bytes.",
+            ]
+        );
     }
 
     #[test]

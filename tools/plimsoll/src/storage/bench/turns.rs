@@ -75,6 +75,23 @@ impl Case {
         turn.nanos.into_iter().for_each(|nanos| self.latencies.record(nanos));
         Ok(())
     }
+
+    /// Operations a second in one long turn, without its first third: a rented disk allows a short burst above its limits.
+    pub(crate) fn sustain(&mut self, limit: Limit<'_>) -> Result<Option<f64>, Failure> {
+        let Ok(work) = &mut self.work else { return Ok(None) };
+        let mut run = |time: Duration| {
+            let (mut spent, mut count) = (Duration::ZERO, 0);
+            // A turn also ends with its file.
+            while spent < time && !limit.interrupt.is_up() {
+                let turn = work.turn(Limit { time: time - spent, ..limit })?;
+                spent += turn.spent;
+                count += turn.nanos.len();
+            }
+            Ok((count > 0).then(|| count as f64 / spent.as_secs_f64()))
+        };
+        run(limit.time / 3)?;
+        run(limit.time * 2 / 3)
+    }
 }
 
 /// See [`Case::name`].
@@ -219,10 +236,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn cases_have_a_rate_of_each_round_however_late_it_is() {
-        let counter = std::rc::Rc::default();
-        let case = |work: Result<Box<dyn Work>, String>| Case {
+    fn case(work: Result<Box<dyn Work>, String>) -> Case {
+        Case {
             group: Group::Ways,
             what: String::new(),
             file: "",
@@ -232,7 +247,28 @@ mod tests {
             work,
             latencies: Latencies::new(),
             rates: Vec::new(),
-        };
+        }
+    }
+
+    /// Has so many operations in each of its turns of a second.
+    struct Scripted(std::array::IntoIter<usize, 3>);
+
+    impl Work for Scripted {
+        fn turn(&mut self, _: Limit<'_>) -> Result<Turn, Failure> {
+            Ok(Turn { spent: Duration::from_secs(1), nanos: vec![1000; self.0.next().unwrap()] })
+        }
+    }
+
+    #[test]
+    fn a_sustained_rate_leaves_out_the_burst() {
+        let interrupt = Interrupt::default();
+        let mut case = case(Ok(Box::new(Scripted([900, 12, 8].into_iter()))));
+        assert_eq!(case.sustain(limit(&interrupt, Duration::from_secs(3))).unwrap(), Some(10.0));
+    }
+
+    #[test]
+    fn cases_have_a_rate_of_each_round_however_late_it_is() {
+        let counter = std::rc::Rc::default();
         let counted = Counted(std::rc::Rc::clone(&counter), Duration::from_secs(1));
         let mut cases = [case(Ok(Box::new(counted))), case(Err("EINVAL".into()))];
         let interrupt = Interrupt::default();
