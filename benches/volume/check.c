@@ -34,6 +34,8 @@ static int ascending(const void *a, const void *b) {
 static double median_microseconds(void) {
     double times[SAMPLES];
     for (int sample = 0; sample < SAMPLES; sample++) {
+        // Or a low limit of requests would count as latency.
+        if (1000000 / REQUESTS > LATENCY_US) usleep(1000000 / REQUESTS);
         double begun = now();
         commit(BLOCK, 0);
         times[sample] = (now() - begun) * 1e6;
