@@ -11,6 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// What the ratios are against, of each size.
 const FLOOR: &str = "pwrite + fdatasync";
@@ -26,6 +27,8 @@ const SEQUENTIAL_WRITE: usize = 1 << 20;
 const SIZES: [usize; 2] = [1 << 10, 16 << 10];
 const PARALLEL_SIZE: usize = 1 << 10;
 const THREADS_MAX: usize = 16;
+/// Seconds before a paced write, at most.
+const PAUSE_MAX: f64 = 0.05;
 
 /// The most bytes that all files of [`cases`] have.
 pub(crate) const NEEDED: u64 = 10 * FILE_LEN + THREADS_MAX as u64 * PARALLEL_LEN + SEQUENTIAL_LEN;
@@ -272,9 +275,11 @@ pub(crate) fn cases(folder: &Path) -> Result<Vec<Case>, Failure> {
 pub(crate) struct Sustained {
     pub(crate) requests_per_second: f64,
     pub(crate) bytes_per_second: f64,
+    /// A small write and its sync at a pace that the disk keeps up. In the turns, a low limit of requests looks like latency.
+    pub(crate) paced_nanos: Option<u64>,
 }
 
-/// Runs two of the [`cases`] for the time of `limit` each.
+/// Runs two of the [`cases`] for the time of `limit` each, and a third one with pauses.
 pub(crate) fn sustained(
     cases: &mut [Case],
     limit: Limit<'_>,
@@ -284,10 +289,12 @@ pub(crate) fn sustained(
         None => Ok(None),
     };
     let both = rate(parallel_name(THREADS_MAX))?.zip(rate(floor(SEQUENTIAL_WRITE))?);
-    Ok(both.map(|(requests_per_second, writes)| Sustained {
-        requests_per_second,
-        bytes_per_second: writes * SEQUENTIAL_WRITE as f64,
-    }))
+    let Some((requests_per_second, writes)) = both else { return Ok(None) };
+    let pause = Duration::from_secs_f64((2.0 / requests_per_second).min(PAUSE_MAX));
+    let small = cases.iter_mut().find(|case| case.name() == floor(PARALLEL_SIZE));
+    let paced_nanos = small.map_or(Ok(None), |case| case.after_pause(pause, limit.interrupt))?;
+    let bytes_per_second = writes * SEQUENTIAL_WRITE as f64;
+    Ok(Some(Sustained { requests_per_second, bytes_per_second, paced_nanos }))
 }
 
 /// What one writer of the engine is held against.

@@ -75,9 +75,11 @@ impl Report {
     /// What a broker would meet here; `None` where syncs are not real. The engine commits directly where it can, so the
     /// fastest way counts.
     pub(crate) fn disk(&self) -> Option<Disk> {
-        let disk::Sustained { requests_per_second, bytes_per_second } = self.sustained?;
+        let disk::Sustained { requests_per_second, bytes_per_second, paced_nanos } =
+            self.sustained?;
         let small = self.of(Group::Ways).filter(|case| case.bytes == SIZE);
-        let write_nanos = small.filter_map(|case| case.latencies.percentiles().p50).min()?;
+        let write_nanos =
+            small.filter_map(|case| case.latencies.percentiles().p50).chain(paced_nanos).min()?;
         (write_nanos >= SYNC_MIN).then_some(Disk {
             write_nanos,
             requests_per_second,

@@ -92,6 +92,22 @@ impl Case {
         run(limit.time / 3)?;
         run(limit.time * 2 / 3)
     }
+
+    /// The median nanoseconds of an operation that follows a pause.
+    pub(crate) fn after_pause(
+        &mut self,
+        pause: Duration,
+        interrupt: &Interrupt,
+    ) -> Result<Option<u64>, Failure> {
+        let Ok(work) = &mut self.work else { return Ok(None) };
+        let mut first = Latencies::new();
+        for _ in (0..PAUSES).take_while(|_| !interrupt.is_up()) {
+            std::thread::sleep(pause);
+            let turn = work.turn(Limit { time: Duration::ZERO, interrupt })?;
+            turn.nanos.into_iter().take(1).for_each(|nanos| first.record(nanos));
+        }
+        Ok(first.percentiles().p50)
+    }
 }
 
 /// See [`Case::name`].
@@ -108,6 +124,8 @@ const COUNT_MIN: usize = 4;
 const ROUNDS_MIN: u32 = 3;
 /// And as many as this, if there is time.
 const ROUNDS_WANTED: u32 = 7;
+/// The samples of [`Case::after_pause`].
+const PAUSES: u32 = 15;
 
 /// The time of a turn, where `cases` share `time`.
 pub(crate) fn turn_time(time: Duration, cases: usize) -> Duration {
@@ -264,6 +282,22 @@ mod tests {
         let interrupt = Interrupt::default();
         let mut case = case(Ok(Box::new(Scripted([900, 12, 8].into_iter()))));
         assert_eq!(case.sustain(limit(&interrupt, Duration::from_secs(3))).unwrap(), Some(10.0));
+    }
+
+    /// Only its first operation is not held back.
+    struct Throttled;
+
+    impl Work for Throttled {
+        fn turn(&mut self, _: Limit<'_>) -> Result<Turn, Failure> {
+            Ok(Turn { spent: Duration::ZERO, nanos: vec![100, 900, 900, 900] })
+        }
+    }
+
+    #[test]
+    fn only_the_first_operation_after_a_pause_counts() {
+        let found =
+            case(Ok(Box::new(Throttled))).after_pause(Duration::ZERO, &Interrupt::default());
+        assert_eq!(found.unwrap(), Some(100));
     }
 
     #[test]
