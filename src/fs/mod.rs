@@ -244,15 +244,17 @@ pub struct Write<'a> {
     pub bytes: &'a [u8],
 }
 
+/// The most bytes of one write of [`zeros`].
+pub(crate) const ZEROS_PIECE: usize = 64 << 10;
+
 /// Writes of zeros that cover `range`, which may be direct ones. Each is short: what comes in one call, the kernel may keep as one large
 /// page, and then each small write to it is dearer for as long as it stays in the cache.
 pub(crate) fn zeros(range: std::ops::Range<u64>) -> impl Iterator<Item = Write<'static>> {
-    const PIECE: usize = 64 << 10;
     #[repr(align(4096))]
-    struct Aligned([u8; PIECE]);
-    static ZEROS: Aligned = Aligned([0; PIECE]);
-    range.clone().step_by(PIECE).map(move |position| {
-        let len = usize::try_from(range.end - position).unwrap_or(PIECE).min(PIECE);
+    struct Aligned([u8; ZEROS_PIECE]);
+    static ZEROS: Aligned = Aligned([0; ZEROS_PIECE]);
+    range.clone().step_by(ZEROS_PIECE).map(move |position| {
+        let len = usize::try_from(range.end - position).unwrap_or(ZEROS_PIECE).min(ZEROS_PIECE);
         Write { position, bytes: &ZEROS.0[..len] }
     })
 }

@@ -1,7 +1,7 @@
 //! Commits: one write and one sync for all who wait, led by one of them.
 
 use super::Shared;
-use super::fill::zeros_behind;
+use super::fill::{ZERO_WRITES, zeros_behind};
 use super::state::{Chunk, Segment, State, Status, parity};
 use crate::error::{DiskContext, DiskError, Outcome};
 use crate::format::checkpoint::Checkpoint;
@@ -306,9 +306,13 @@ impl Shared {
                         .try_for_each(|part| file.write_at(part.position, part.bytes))?;
                 }
                 let header = header.map(|block| Write { position: 0, bytes: &block.0 });
-                let mut writes = Vec::from_iter(header.into_iter().chain([data]));
-                zeros(ahead).for_each(|part| writes.push(part));
-                self.sync_with_faults(file, &writes)
+                // On the stack, because an append asks for no memory.
+                let (mut writes, mut count) = ([data; 2 + ZERO_WRITES], 0);
+                let zeros = zeros(ahead).map(|part| -> Write<'_> { part });
+                for write in header.into_iter().chain([data]).chain(zeros) {
+                    (writes[count], count) = (write, count + 1);
+                }
+                self.sync_with_faults(file, &writes[..count])
             }
             Some(block) if planted::is(Fault::FirstCommitSyncsRecordsOnly) => {
                 file.write_at(0, &block.0)?;

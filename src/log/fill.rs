@@ -4,13 +4,14 @@
 //! spare the next commits that wait, but then each byte is written twice. So only small commits write them.
 
 use super::state::Chunk;
-use crate::fs::File;
+use crate::fs::{File, ZEROS_PIECE};
 use crate::types::SizeClass;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How many zeros a commit writes behind its records.
-const AHEAD: u64 = 1 << 20;
+const AHEAD: u64 = (ZERO_WRITES * ZEROS_PIECE) as u64;
+pub(super) const ZERO_WRITES: usize = 16;
 /// From this average size on, zeros would take a device about as long as the journal does.
 const LARGE: u64 = 128 << 10;
 /// Commits that run together share the journal's writes and the device's bandwidth, so they count as one. But none counts as more than so

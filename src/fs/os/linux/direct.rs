@@ -125,7 +125,11 @@ impl DirectFile {
     fn write_adjacent(&self, parts: &[Write<'_>]) -> io::Result<()> {
         let mut done = 0;
         if let [first, _, ..] = parts {
-            let slices = Vec::from_iter(parts.iter().map(|part| io::IoSlice::new(part.bytes)));
+            // On the stack, because an append asks for no memory. The loop below writes what does not fit.
+            let slices: [_; 32] = std::array::from_fn(|nth| {
+                io::IoSlice::new(parts.get(nth).map_or(&[], |part| part.bytes))
+            });
+            let slices = &slices[..parts.len().min(slices.len())];
             let position = libc::off_t::try_from(first.position).map_err(|_| Errno::EFBIG)?;
             let count = libc::c_int::try_from(slices.len()).map_err(|_| Errno::EINVAL)?;
             let fd = self.file.0.as_raw_fd();
