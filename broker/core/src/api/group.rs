@@ -106,7 +106,7 @@ pub(crate) fn is_role((name, _): &(String, String)) -> bool {
 
 /// The name of the group that goes on for this one when its follower has come back.
 pub(crate) const fn returned_name(id: Seq) -> Name {
-    [1, id.0]
+    [u64::MAX, id.0]
 }
 
 fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
