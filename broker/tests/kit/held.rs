@@ -33,7 +33,7 @@ impl HeldDisk {
         Hold(Arc::clone(&self.1))
     }
 
-    /// How many syncs of files have begun.
+    /// How many syncs the commit threads have begun. Other threads prepare files meanwhile.
     pub fn syncs(&self) -> u64 {
         self.1.begun.load(Ordering::Relaxed)
     }
@@ -92,7 +92,8 @@ impl File for HeldFile {
     }
 
     fn sync(&self) -> Result<()> {
-        self.1.begun.fetch_add(1, Ordering::Relaxed);
+        let is_commit = std::thread::current().name() == Some("plimsoll-commit");
+        self.1.begun.fetch_add(is_commit.into(), Ordering::Relaxed);
         drop(self.1.released.wait_while(self.1.are_held.lock().unwrap(), |are_held| *are_held));
         self.0.sync()
     }

@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_throttled_backlog_claims_no_more_once_it_is_long() {
         let settings = serde_json::from_str(
-            r#"{"throttles":[{"name":"api","key":["customer"],"limits":[{"count":1,"per_ms":1000}]}]}"#,
+            r#"{"throttles":[{"name":"api","key":[{"header":"c"}],"limits":[{"count":1,"per_ms":1000}]}]}"#,
         );
         let settings: QueueSettings = settings.unwrap();
         let claim = |messages| {

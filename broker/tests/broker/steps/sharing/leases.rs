@@ -58,7 +58,7 @@ async fn q1_a_lease_is_never_durable_without_its_message() {
 async fn a_message_reaches_a_waiting_receiver_with_one_sync() {
     let (disk, broker) = start(QueueSettings::default()).await;
     let mut fewest = u64::MAX;
-    // The engine's own threads sync too, now and then.
+    // Now and then a commit begins a new file, or holds other events.
     for _ in 0..20 {
         let receiver = waiting_receiver(&broker, 1).await;
         let before = disk.syncs();
