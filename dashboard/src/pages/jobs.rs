@@ -4,7 +4,7 @@ use super::parts::exact_field;
 use super::states;
 use crate::client::Answer;
 use crate::params::{message_page, queue_api, url};
-use crate::text::{line, start};
+use crate::text::{line, start, visible};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
@@ -47,6 +47,8 @@ pub(super) fn wanted(view: &View) -> &str {
 /// Takes a job's name, and suggests those on the page.
 pub(super) fn field<'a>(view: &View, hits: impl IntoIterator<Item = &'a Hit>) -> Markup {
     let names: BTreeSet<_> = hits.into_iter().filter_map(|hit| hit.job.as_deref()).collect();
+    // A suggestion cannot show a hidden character as an escape, since it must match the name.
+    let names = names.into_iter().filter(|name| visible(name) == *name);
     html! {
         label { "Job name" (exact_field("job", wanted(view), "all jobs", Some("jobs"))) }
         datalist #jobs { @for name in names { option value=(name) {} } }

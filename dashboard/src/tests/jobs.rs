@@ -61,3 +61,15 @@ fn the_group_without_an_error_is_not_all_groups() {
         assert_eq!(viewer.calls(r#""group":"""#), 1);
     });
 }
+
+#[test]
+fn no_suggested_name_has_a_hidden_character() {
+    run(async {
+        let messages =
+            ["mail", MARKUP].map(|job| full::<FoundMessage>(json!({ "id": "1", "job": job })));
+        let viewer = searcher(1, &full::<Found>(json!({ "messages": messages })));
+        let page = viewer.get("/ui/search?q=x").await;
+        assert!(page.contains("<option value=\"mail\">"), "{page}");
+        assert!(!page.contains(['\u{202e}', '\u{1b}']), "{page}");
+    });
+}
