@@ -92,7 +92,8 @@ impl File for HeldFile {
     }
 
     fn sync(&self) -> Result<()> {
-        let is_commit = std::thread::current().name() == Some("plimsoll-commit");
+        let thread = std::thread::current();
+        let is_commit = thread.name().is_some_and(|name| name.starts_with("plimsoll-commit"));
         self.1.begun.fetch_add(is_commit.into(), Ordering::Relaxed);
         drop(self.1.released.wait_while(self.1.are_held.lock().unwrap(), |are_held| *are_held));
         self.0.sync()
