@@ -199,8 +199,17 @@ impl Groups {
                     let size = if follower == Follower::Gone { 0 } else { of.size };
                     let (marks, counts, runs) =
                         (vec![Mark::Absent; size], [size, 0, 0, 0], BTreeSet::new());
-                    let (is_open, is_mended) = (false, false);
-                    let mut group = Group { of, follower, is_open, is_mended, marks, counts, runs };
+                    let (is_open, is_mended, has_new_failure) = (false, false, false);
+                    let mut group = Group {
+                        of,
+                        follower,
+                        is_open,
+                        is_mended,
+                        has_new_failure,
+                        marks,
+                        counts,
+                        runs,
+                    };
                     self.take_over(queue, id, &mut group);
                     self.put(queue, id, group);
                 }

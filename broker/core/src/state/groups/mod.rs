@@ -66,6 +66,8 @@ struct Group {
     is_open: bool,
     /// Its last member was acknowledged while its follower was dead, or in flight with earlier counts.
     is_mended: bool,
+    /// A member has failed since this follower was stored. Snapshots lack this.
+    has_new_failure: bool,
     marks: Vec<Mark>,
     /// How many have each mark.
     counts: [usize; 4],
@@ -345,6 +347,7 @@ impl Groups {
             if has_happened {
                 if let Some(group) = self.mark(id.place, mark).and_then(|id| self.all.get_mut(&id))
                 {
+                    group.has_new_failure |= mark == Mark::Failed;
                     let has_counts =
                         |place| matches!(queue.phase(place), Phase::InFlight | Phase::Over);
                     group.is_mended = group.count(Mark::Acked) == group.of.size

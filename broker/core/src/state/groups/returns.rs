@@ -53,7 +53,10 @@ impl Queue {
     }
 
     /// A follower that has come back before its members stays here when it dies. Only here can the last ack redrive it.
+    /// If a member fails again, the follower goes with it.
     pub(in crate::state) fn stays_for_members(&self, id: Seq) -> bool {
-        self.group(id).is_some_and(|group| group.returned_from().is_some() && group.can_be_mended())
+        self.group(id).is_some_and(|group| {
+            group.returned_from().is_some() && group.can_be_mended() && !group.has_new_failure
+        })
     }
 }
