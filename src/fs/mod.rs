@@ -249,7 +249,7 @@ pub(crate) const ZEROS_PIECE: usize = 64 << 10;
 
 /// Writes of zeros that cover `range`, which may be direct ones. Each is short: what comes in one call, the kernel may keep as one large
 /// page, and then each small write to it is dearer for as long as it stays in the cache.
-pub(crate) fn zeros(range: std::ops::Range<u64>) -> impl Iterator<Item = Write<'static>> {
+pub(crate) fn zeros<'a>(range: std::ops::Range<u64>) -> impl Iterator<Item = Write<'a>> {
     #[repr(align(4096))]
     struct Aligned([u8; ZEROS_PIECE]);
     static ZEROS: Aligned = Aligned([0; ZEROS_PIECE]);

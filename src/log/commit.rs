@@ -308,8 +308,7 @@ impl Shared {
                 let header = header.map(|block| Write { position: 0, bytes: &block.0 });
                 // On the stack, because an append asks for no memory.
                 let (mut writes, mut count) = ([data; 2 + ZERO_WRITES], 0);
-                let zeros = zeros(ahead).map(|part| -> Write<'_> { part });
-                for write in header.into_iter().chain([data]).chain(zeros) {
+                for write in header.into_iter().chain([data]).chain(zeros(ahead)) {
                     (writes[count], count) = (write, count + 1);
                 }
                 self.sync_with_faults(file, &writes[..count])
