@@ -128,8 +128,8 @@ impl Journal {
         self.busy = busy;
     }
 
-    /// So many messages were staged at [`Journal::next`]. They do not queue behind events, as nothing depends on them before they are
-    /// durable, and they may be refused.
+    /// So many messages were staged at [`Journal::next`]. They do not queue behind events, as they depend on none, and they may
+    /// be refused.
     pub(crate) fn staged_beside(&mut self, count: u64, bytes: u64) {
         self.next = self.next.plus(count);
         self.written_bytes += bytes;

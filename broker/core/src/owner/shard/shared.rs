@@ -80,7 +80,7 @@ impl fmt::Display for Layout {
 /// Versions that do not know this setting refuse a data directory in which that has happened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ShardLog {
-    /// While several queues of the shard get small publishes at the same time.
+    /// While several queues of the shard get small publishes at the same time, or while workers wait for them.
     #[default]
     Auto,
     /// Whenever that is possible: not for messages above 32 KiB, and not while space or memory is short.
