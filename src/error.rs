@@ -191,7 +191,7 @@ pub enum AppendError {
     #[error("not written: {0}")]
     Disk(#[from] DiskError),
     /// No memory for the batch.
-    #[error("not written: no memory for {0} bytes of staging")]
+    #[error("not written: cannot allocate a write buffer of {0} bytes")]
     Memory(u64),
     /// The append names an offset, and the record would get another one. For a single writer this means that an earlier append failed.
     #[error("not written: the record is for offset {expected}, and the next offset is {next}")]
@@ -334,7 +334,7 @@ pub enum OpenError {
     },
     /// The log's newest file is shorter than it was made, which no crash does. Only with
     /// [`LogOptions::refuse_cut`](crate::LogOptions::refuse_cut). Nothing was changed.
-    #[error("{} was cut: it has {len} of its {capacity} bytes", path.display())]
+    #[error("{} was cut short: it has {len} of its {capacity} bytes", path.display())]
     Cut {
         /// The file.
         path: PathBuf,

@@ -173,7 +173,7 @@ impl LogGate {
             let refused = self.refuse(grant.class, reason);
             let Decision::Refuse(mut limited) = refused else { return refused };
             // At soft nothing else would say why.
-            let why = "as much as may wait out its delay does so already";
+            let why = "too many bytes are already waiting in delayed writes";
             limited.detail = format!("{}; {why}", limited.detail).into();
             return Decision::Refuse(limited);
         };

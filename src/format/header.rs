@@ -254,7 +254,7 @@ fn parse_in_use(sector: &[u8]) -> Result<InUse, HeaderError> {
     let origin = Origin::from_code(sector[14])
         .ok_or_else(|| wrong(14, "origin", sector[14].into(), "1 to 3"))?;
     if base == NO_BASE {
-        return Err(wrong(40, "base offset", base, "below all ones in a file in use"));
+        return Err(wrong(40, "base offset", base, "less than 2^64 - 1 in a file in use"));
     }
     if previous_end > base {
         return Err(wrong(48, "previous end", previous_end, "at most the base offset"));
@@ -265,7 +265,7 @@ fn parse_in_use(sector: &[u8]) -> Result<InUse, HeaderError> {
             48,
             "previous end",
             previous_end,
-            "the base offset, no repair made this",
+            "the base offset, because this file was not made by a repair",
         ));
     }
     Ok(InUse {

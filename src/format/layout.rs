@@ -137,7 +137,7 @@ pub fn parse(bytes: &[u8]) -> Result<ClassSizes, LayoutError> {
         return Err(wrong(&lines, LINES, "crc32 and eight digits 0-9 a-f"));
     };
     if lines.get(LINES).is_none_or(|rest| !rest.is_empty()) {
-        return Err(wrong(&lines, LINES + 1, "the file's end, behind a line feed"));
+        return Err(wrong(&lines, LINES + 1, "the end of the file, after a line feed"));
     }
     let good = encode(&sizes);
     if good.as_bytes() != bytes {

@@ -45,7 +45,7 @@ pub(super) fn look_at_layout(fs: &dyn FileSystem, path: &Path) -> (LayoutView, O
     match read_layout(fs, path) {
         Ok(Ok(sizes)) => (LayoutView::Valid(sizes), None),
         Ok(Err(LayoutError::Empty)) => {
-            let detail = "is empty; a start makes it again from the segments";
+            let detail = "is empty; the next start rebuilds it from the segments";
             (LayoutView::ToBeMade, Some(finding(Outcome::Clean, path, detail)))
         }
         Ok(Err(error)) => {

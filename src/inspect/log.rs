@@ -238,7 +238,9 @@ pub(crate) fn examine_entry(
     let sealed = entry.end.filter(|_| entry.sealed);
     let mut segment = examine(fs, &entry.path, extent, sealed, settle);
     if matches!(entry.role, Role::BackToPool | Role::Remove) {
-        segment.excuse("a start gives it up, it holds no record of the log");
+        segment.excuse(
+            "the file holds no record of the log, and the next start removes it from the log",
+        );
     }
     // The entry was read when the log was listed. What is another use of the file by now, or nothing any more, is gone.
     let header = entry.header.and_then(Result::ok);
@@ -251,7 +253,7 @@ pub(crate) fn examine_entry(
         now.is_ok_and(|now| Some(now) != entry.header)
     };
     if changed || missing || segment.outcome >= Outcome::Damaged && is_back() {
-        let detail = "went away or went on to another use since it was listed";
+        let detail = "was removed or reused after it was listed";
         segment.outcome = Outcome::Gone;
         segment.findings = vec![finding(Outcome::Gone, &entry.path, detail)];
     }
@@ -364,7 +366,7 @@ fn judge(look: &Look, report: &mut LogReport) {
                 position: Some(tail.end.position),
                 offset: Some(tail.end.next),
                 detail: format!(
-                    "{why}; nothing says that more was durable; {} records behind it are cut off",
+                    "{why}; nothing after this point is known to have been durable; {} later records are cut off",
                     tail.beyond.leftovers
                 ),
             });
@@ -413,7 +415,7 @@ fn judge_cut(report: &mut LogReport) {
     report.say(finding(
         Outcome::Clean,
         &path,
-        format!("{which} were dropped; a start removes their files"),
+        format!("{which} were dropped; the next start removes their files"),
     ));
 }
 

@@ -115,7 +115,7 @@ pub(super) fn outline(
     let mut logs = Vec::new();
     let is_store = entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "logs");
     if !is_store {
-        let detail = "has neither LAYOUT nor logs: not a data directory, or none was made yet";
+        let detail = "has neither LAYOUT nor logs: not a data directory, or not initialized yet";
         report.say(finding(Outcome::Unreadable, dir, detail));
     }
     let holds = |name: &str| entries.iter().any(|entry| entry.name == name);
@@ -167,7 +167,7 @@ pub(super) fn outline(
                 report.quarantine = kept(fs, &path, &mut report);
             }
             (Some("LAYOUT.tmp"), FileKind::File) => {
-                let detail = "a layout that was being written; a start removes it";
+                let detail = "an unfinished layout file; the next start removes it";
                 report.say(finding(Outcome::Clean, &path, detail));
             }
             (_, FileKind::File) => {

@@ -90,8 +90,8 @@ pub(crate) fn examine(
     }
     if let Some(standing) = report.standing {
         report.excuse(match standing.next_generation {
-            Some(_) => "among the spares nothing was promised; a start stamps it",
-            None => "among the spares nothing was promised; a start deletes it",
+            Some(_) => "harmless in a spare file; the next start rewrites its header",
+            None => "harmless in a spare file; the next start deletes it",
         });
     }
     for _ in 0..LOOKS {
@@ -156,7 +156,7 @@ fn look_again(
     // By its name, which a cut may have given to another file.
     let header = read_header(&*fs.open_read(&report.path).ok()?).ok()?;
     if report.header.is_ok() && header != report.header {
-        return gone("the file went on to another use while it was read");
+        return gone("the file was reused while it was being read");
     }
     if report.header.is_err() && header.is_ok() {
         return gone("the file's header was written while it was read");
@@ -173,7 +173,7 @@ fn look_again(
     let moved = matches!(cursor.step().ok()?, super::cursor::Next::Record(_));
     // The header once more, since it is written before any record of another use.
     if read_header(&**file).ok()? != report.header {
-        return gone("the file went on to another use while it was read");
+        return gone("the file was reused while it was being read");
     }
     moved.then(|| (Outcome::BeingWritten, "a record was being written here".to_owned()))
 }
@@ -227,7 +227,7 @@ fn look(
     }
     note_missing_length(sealed, report);
     for range in report.unreadable.clone() {
-        let detail = format!("up to byte {} the device gives: {}", range.to, range.error);
+        let detail = format!("reading fails up to byte {}: {}", range.to, range.error);
         report.say(Outcome::Damaged, Some(range.from), None, detail);
     }
     Ok(())
@@ -259,7 +259,7 @@ fn look_at_header(head: &[u8], report: &mut SegmentReport) {
     }
     report.checkpoint = view_checkpoint(head, &header);
     if report.standing.is_some() && matches!(report.checkpoint, CheckpointView::Valid(_)) {
-        let detail = format!("byte {CHECKPOINT_POSITION}: the file was given up");
+        let detail = format!("byte {CHECKPOINT_POSITION}: the file no longer belongs to a log");
         report.checkpoint = CheckpointView::Ignored(detail);
     }
     if let CheckpointView::Valid(checkpoint) = &report.checkpoint {
@@ -293,7 +293,7 @@ fn view_checkpoint(head: &[u8], header: &Header) -> CheckpointView {
     let ignored = |text: String| CheckpointView::Ignored(text);
     let Some(checkpoint) = Checkpoint::parse(block) else {
         return ignored(if block[..8] == checkpoint::MAGIC {
-            format!("byte {}: the CRC32 or a field does not fit: torn or damaged", at + 508)
+            format!("byte {}: the CRC32 or a field is invalid: torn or damaged", at + 508)
         } else {
             format!("byte {at}, magic: found {:02x?}", &block[..8])
         });
@@ -357,11 +357,11 @@ fn note_misplaced_header(
     let of_another =
         |found: Checkpoint| found.generation == own.generation && found.log != in_use.log;
     let detail = if checkpoint.is_some_and(of_another) {
-        "the checkpoint of this use of the file is another log's: so was its header"
+        "the header was overwritten: the file's checkpoint belongs to another log"
     } else if derive(window)?
         .is_some_and(|found| found.generation == own.generation && found.key != own.key)
     {
-        "records of another log's or another use's header stand behind this one"
+        "the header does not match the records, which belong to another log or another use of the file"
     } else {
         return Ok(());
     };
@@ -497,11 +497,11 @@ fn note_damage(
             Some((to, VouchedBy::Record(at))) => {
                 format!("the record at byte {at}, up to byte {to}")
             }
-            None => "a record behind it".to_owned(),
+            None => "a later record".to_owned(),
         };
-        let mut detail = format!("{}; it was durable: so says {by}", range.error);
+        let mut detail = format!("{}; the data was durable according to {by}", range.error);
         if let Some(next) = range.to_offset {
-            detail = format!("{detail}; good again from byte {}, record {next}", range.to);
+            detail = format!("{detail}; valid records resume at byte {}, record {next}", range.to);
         }
         report.say(Outcome::Damaged, Some(range.from), range.from_offset, detail);
     }
@@ -518,7 +518,7 @@ fn note_tail(found: &Pieces, last: usize, report: &mut SegmentReport) {
     let offset = report.absolute(piece.next());
     if report.records.cut_off > 0 {
         let detail = format!(
-            "{}; {} records behind it, none of which vouches for it",
+            "{}; {} records follow, but none shows that this one was durable",
             piece.stop, report.records.cut_off
         );
         report.say(Outcome::TornTail, Some(piece.to), offset, detail);

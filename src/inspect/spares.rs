@@ -194,10 +194,10 @@ fn remark(spare: &SpareEntry, sizes: Option<&ClassSizes>) -> Option<Finding> {
             let (len, class, capacity) = (spare.file_len, header.class, header.capacity);
             let expected = sizes.map_or(capacity, |sizes| sizes.of(class));
             format!(
-                "size: {len} bytes, {capacity} by its header, expected {expected} for a {class} file; a start deletes it"
+                "size: {len} bytes, {capacity} by its header, expected {expected} for a {class} file; the next start deletes it"
             )
         }
-        (SpareState::Damaged, Err(error)) => format!("header: {error}; a start deletes it"),
+        (SpareState::Damaged, Err(error)) => format!("header: {error}; the next start deletes it"),
         _ => return None,
     };
     Some(finding(Outcome::Clean, &spare.path, detail))

@@ -94,7 +94,7 @@ fn is_segment(entry: &DirEntry) -> bool {
 }
 
 fn inner_name(folder: &str, entry: &DirEntry) -> Result<String, String> {
-    let part = entry.name.to_str().ok_or("has a name that is not text")?;
+    let part = entry.name.to_str().ok_or("has a name that is not valid UTF-8")?;
     let name = if folder.is_empty() { part.to_owned() } else { format!("{folder}/{part}") };
     LogName::new(&name).map(|_| name).map_err(|error| error.to_string())
 }

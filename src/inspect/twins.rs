@@ -74,6 +74,9 @@ fn still_both(fs: &dyn FileSystem, one: &Path, two: &Path, this: Use) -> Option<
         let header = fs.open_read(path).and_then(|file| read_header(&*file)).ok()?.ok()?;
         (use_of(&header)? == this).then_some(())?;
     }
-    let detail = format!("is the same use of a file as {}: one file in two places", one.display());
+    let detail = format!(
+        "has the same identity and generation as {}: the same file is in two places",
+        one.display()
+    );
     Some(finding(Outcome::Damaged, two, detail))
 }

@@ -291,7 +291,7 @@ impl Segments for LogView {
 
     const TELLS_GAPS: bool = true;
 
-    const WAS_DURABLE: &'static str = "; records behind it were durable";
+    const WAS_DURABLE: &'static str = "; later records were durable";
 
     fn range(&self, sought: Sought) -> Result<Option<Range<SeenSegment>>, ReadError> {
         let segments = &self.look.segments;

@@ -29,7 +29,7 @@ fn refuse(field: &'static str, reason: String) -> Checked {
 /// A share that may be none.
 fn share(field: &'static str, share: Fraction) -> Checked {
     if share > WHOLE {
-        return refuse(field, format!("is {share}; 100% at most"));
+        return refuse(field, format!("is {share}; it must be at most 100%"));
     }
     Ok(())
 }
@@ -38,7 +38,7 @@ fn share(field: &'static str, share: Fraction) -> Checked {
 fn some(field: &'static str, of: Fraction) -> Checked {
     share(field, of)?;
     if of == NOTHING {
-        return refuse(field, "is 0%; more than 0% and at most 100%".into());
+        return refuse(field, "is 0%; it must be more than 0% and at most 100%".into());
     }
     Ok(())
 }
@@ -79,8 +79,10 @@ fn disk(disk: &DiskLimits) -> Checked {
     below(hard, soft)?;
     below(reserve, hard)?;
     if disk.soft.share.plus(disk.clear) >= WHOLE {
-        let reason =
-            format!("is {}; with limits.disk.soft.share it must be less than 100%", disk.clear);
+        let reason = format!(
+            "is {}; the sum of it and limits.disk.soft.share must be less than 100%",
+            disk.clear
+        );
         return refuse(clear.0, reason);
     }
     floors(
@@ -101,7 +103,10 @@ fn inodes(inodes: &InodeLimits) -> Checked {
         some(field, value)?;
     }
     if inodes.soft == WHOLE {
-        return refuse(soft.0, "is 100%; less than 100%, or it would never end".into());
+        return refuse(
+            soft.0,
+            "is 100%; it must be less than 100%, or the soft level would never end".into(),
+        );
     }
     below(hard, soft)?;
     below(reserve, hard)
@@ -110,14 +115,14 @@ fn inodes(inodes: &InodeLimits) -> Checked {
 fn time(field: &'static str, time: Duration) -> Checked {
     if time.is_zero() || time > LONGEST {
         let time = humantime::format_duration(time);
-        return refuse(field, format!("is {time}; more than 0s and at most 1h"));
+        return refuse(field, format!("is {time}; it must be more than 0s and at most 1h"));
     }
     Ok(())
 }
 
 fn memory(memory: &MemoryLimits) -> Checked {
     if memory.limit == Some(Size(0)) {
-        return refuse("limits.memory.limit", "is 0B; more than that, or left out".into());
+        return refuse("limits.memory.limit", "is 0B; set a larger size, or leave it out".into());
     }
     let soft = ("limits.memory.soft", memory.soft);
     let hard = ("limits.memory.hard", memory.hard);
@@ -136,7 +141,7 @@ fn retry(retry: &RetryLimits) -> Checked {
     time("limits.retry.max", retry.max)?;
     if retry.max < retry.first {
         let [max, first] = [retry.max, retry.first].map(humantime::format_duration);
-        let reason = format!("is {max}; at least limits.retry.first, which is {first}");
+        let reason = format!("is {max}; it must be at least limits.retry.first, which is {first}");
         return refuse("limits.retry.max", reason);
     }
     Ok(())
@@ -159,7 +164,8 @@ impl Limits {
         // A delayed permit must still be good when its delay is over.
         if self.slow.max_delay >= PERMIT_LIFE {
             let [delay, life] = [self.slow.max_delay, PERMIT_LIFE].map(humantime::format_duration);
-            let reason = format!("is {delay}; less than {life}, which is how long a permit lives");
+            let reason =
+                format!("is {delay}; it must be less than {life}, the lifetime of a write permit");
             return refuse("limits.slow.max_delay", reason);
         }
         retry(&self.retry)?;

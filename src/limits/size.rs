@@ -55,7 +55,7 @@ impl FromStr for Size {
         let (number, unit) = trimmed.split_at(at);
         if number.is_empty() {
             return refuse(
-                "is not a size: a number and a unit, such as 4GiB, 512MiB or 0B, not below 0",
+                "is not a size: write a non-negative number and a unit, such as 4GiB, 512MiB or 0B",
             );
         }
         let unit = unit.trim_start();
@@ -67,7 +67,7 @@ impl FromStr for Size {
         let known =
             BINARY.iter().chain(&DECIMAL).find(|(name, _)| name.eq_ignore_ascii_case(&unit));
         let Some((_, unit)) = known else {
-            return refuse("has another unit than B, KiB, MiB, GiB, TiB, kB, MB, GB, TB");
+            return refuse("has an unknown unit: use B, KiB, MiB, GiB, TiB, kB, MB, GB or TB");
         };
         match exact(number, *unit) {
             Some(bytes) => Ok(Self(bytes)),

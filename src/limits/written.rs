@@ -71,8 +71,8 @@ impl FromStr for Fraction {
         let millionths = exact(number.trim_end(), 10_000).and_then(|all| u32::try_from(all).ok());
         match millionths {
             Some(millionths) if millionths <= 1_000_000 => Ok(Self::millionths(millionths)),
-            Some(_) => refuse("is more than there is: 100% at most"),
-            None => refuse("is not a percentage: 0% to 100%, with at most four decimals"),
+            Some(_) => refuse("is too large: the maximum is 100%"),
+            None => refuse("is not a percentage: write 0% to 100%, with at most four decimals"),
         }
     }
 }
@@ -101,7 +101,7 @@ pub(super) mod span {
         fn from_str(text: &str) -> Result<Self, WrittenError> {
             let refused = |_| WrittenError {
                 text: text.to_owned(),
-                reason: "is not a duration: a number and a unit, such as 50ms, 10s or 1m 30s, not below 0",
+                reason: "is not a duration: write a non-negative number and a unit, such as 50ms, 10s or 1m 30s",
             };
             // Without a unit the crate takes 0 and nothing else.
             let unit = text.bytes().any(|byte| byte.is_ascii_alphabetic());

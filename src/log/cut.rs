@@ -103,8 +103,9 @@ impl Shared {
                 self.delete_spare(&spare.path);
                 return Err(error.into());
             }
-            let why =
-                Stopped::Failed(format!("records may have been dropped as asked: {error}").into());
+            let why = Stopped::Failed(
+                format!("dropping records failed, but may have taken effect: {error}").into(),
+            );
             drop(self.stop(self.lock(), why.clone()));
             Err(why.into())
         })?;

@@ -149,7 +149,7 @@ impl Segments for Arc<Shared> {
 
     const TELLS_GAPS: bool = false;
 
-    const WAS_DURABLE: &'static str = ", in bytes that were known durable";
+    const WAS_DURABLE: &'static str = ", in bytes that were known to be durable";
 
     fn range(&self, sought: Sought) -> Result<Option<Range<Arc<Segment>>>, ReadError> {
         let state = self.lock();

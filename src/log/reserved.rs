@@ -47,7 +47,7 @@ impl Shared {
         match reserved.open(&self.files) {
             Ok(spare) => self.source.give_back(spare),
             Err(error) => {
-                tracing::warn!(path = %reserved.path.display(), %error, "a file that was reserved is deleted");
+                tracing::warn!(path = %reserved.path.display(), %error, "deleting a reserved file that cannot be opened");
                 self.delete_spare(&reserved.path);
             }
         }

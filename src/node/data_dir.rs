@@ -246,8 +246,10 @@ impl DataDir {
         let dir = folder.map_or_else(|| self.logs.clone(), |name| self.logs.join(name.as_str()));
         let entries = fs.list(&dir).disk("list", &dir)?;
         let name_of = |entry: &DirEntry| {
-            let part =
-                entry.name.to_str().ok_or_else(|| foreign(&dir, "a name that is not text"))?;
+            let part = entry
+                .name
+                .to_str()
+                .ok_or_else(|| foreign(&dir, "a name that is not valid UTF-8"))?;
             let name = folder.map_or_else(|| part.to_owned(), |folder| format!("{folder}/{part}"));
             LogName::new(&name).map_err(|error| foreign(&dir.join(part), error.reason))
         };

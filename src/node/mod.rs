@@ -352,7 +352,7 @@ impl Node {
             }
             let fs = &*self.inner.fs;
             let mut unique = [0; 8];
-            fs.random(&mut unique).disk("name the remains of", &log_dir)?;
+            fs.random(&mut unique).disk("generate a name in the trash for", &log_dir)?;
             Ok(dir.delete(fs, &log_dir, &parents, u64::from_le_bytes(unique), &reusable)?)
         })
     }

@@ -133,7 +133,7 @@ impl Shelf {
         match self.fs.sync_dir(&self.dir).and_then(|()| self.fs.sync_dir(log)) {
             Ok(()) => self.take_in(gone),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a spare that was given back is deleted");
+                tracing::warn!(path = %path.display(), %error, "deleting a returned spare file, because a directory cannot be synced");
                 self.delete_lost(gone);
             }
         }

@@ -38,7 +38,7 @@ pub(crate) fn check(this: &SegmentInfo, next: &SegmentInfo) -> Result<(), Misfit
     }
     let most = base.saturating_add(records_max(this.capacity));
     if end > most {
-        return misfit(48, "previous end", end, format!("at most {most}, a segment is missing"));
+        return misfit(48, "previous end", end, format!("at most {most}; a segment is missing"));
     }
     // Only a repair may leave offsets out (I3). It also follows that a segment before another one holds something,
     // unless a repair found nothing left in it: with equal ends, rising bases leave no other way.

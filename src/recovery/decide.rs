@@ -177,22 +177,29 @@ const FILE_CASES: &[Case] = {
         //                                  trailing, valid, claims
         case('A', &[Newer], [Any, Any, Any], Refuse),
         case('B', &[Here], [Any, Any, Any], Keep),
-        case('C', &[OtherLog], [Any, Any, Any], Corrupt("the header is another log's")),
+        case('C', &[OtherLog], [Any, Any, Any], Corrupt("the header belongs to another log")),
         case('D', &[Bad], [Any, Any, Any], Corrupt("the header is not valid")),
         case(
             'E',
             &[Empty, Short, Zero, Spare, OtherBase],
             [No, Any, Any],
-            Corrupt("a later file is not given up, so this one's header was durable and is lost"),
+            Corrupt(
+                "the header is lost: it must have been durable, because a later file is in use",
+            ),
         ),
         case('F', &[Empty], [Yes, No, No], Remove),
         case('G', &[Zero], [Yes, No, No], Remove),
-        case('H', &[Empty, Zero], [Yes, Yes, No], Corrupt("the header is lost, records are there")),
+        case(
+            'H',
+            &[Empty, Zero],
+            [Yes, Yes, No],
+            Corrupt("the header is lost, but the file holds records"),
+        ),
         case(
             'H',
             &[Empty, Zero],
             [Yes, Any, Yes],
-            Corrupt("the header is lost, records are there"),
+            Corrupt("the header is lost, but the file holds records"),
         ),
         case('I', &[Spare], [Yes, Any, No], BackToPool),
         case(
@@ -200,7 +207,7 @@ const FILE_CASES: &[Case] = {
             &[Spare],
             [Yes, Any, Yes],
             Corrupt(
-                "a spare header before records that were confirmed: the header's write was lost",
+                "the file holds confirmed records but has a spare file's header: the write of its header was lost",
             ),
         ),
         case('K', &[OtherBase], [Yes, Any, No], BackToPool),
@@ -209,14 +216,14 @@ const FILE_CASES: &[Case] = {
             &[OtherBase],
             [Yes, Any, Yes],
             Corrupt(
-                "the header names another base than the file's name, and records were confirmed",
+                "the base offset in the header differs from the file's name, and the file holds confirmed records",
             ),
         ),
         case(
             'M',
             &[Short],
             [Yes, Any, Any],
-            Corrupt("the file was cut: it had its full length before it had its name"),
+            Corrupt("the file was cut short, which a crash cannot cause"),
         ),
     ]
 };
@@ -269,19 +276,19 @@ const STOP_CASES: [StopCase; 4] = {
             checkpoint: Yes,
             claim: Any,
             next_segment: Any,
-            verdict: Corrupt("the file's checkpoint says that bytes behind it were durable"),
+            verdict: Corrupt("the file's checkpoint shows that data after this point was durable"),
         },
         StopCase {
             checkpoint: No,
             claim: Yes,
             next_segment: Any,
-            verdict: Corrupt("a later record says that bytes behind it were durable"),
+            verdict: Corrupt("a later record shows that data after this point was durable"),
         },
         StopCase {
             checkpoint: No,
             claim: No,
             next_segment: Yes,
-            verdict: Corrupt("the next segment says that this one reached further"),
+            verdict: Corrupt("the next segment shows that this one held more records"),
         },
     ]
 };

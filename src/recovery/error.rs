@@ -38,7 +38,7 @@ pub enum RecoverError {
         path: PathBuf,
     },
     /// The file was given up while it was read, and begun another use.
-    #[error("{}: has begun another use meanwhile", path.display())]
+    #[error("{}: was reused or replaced while it was being read", path.display())]
     Gone {
         /// The file.
         path: PathBuf,

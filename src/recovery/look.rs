@@ -264,7 +264,7 @@ fn line_up(
         lost.and_then(|lost| gathered.files.iter().find(|file| file.name == lost.base))
     {
         let detail = format!(
-            "no segment is left, and this file's name (base offset {}) says that there were some",
+            "no segment is left, and this file's name (base offset {}) shows that the log had segments",
             file.name
         );
         return (segments, Vec::new(), Some(damage(file, 0, detail)));

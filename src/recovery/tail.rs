@@ -157,11 +157,11 @@ fn misplaced_header(
     let (_, generation) = own;
     if checkpoint.is_some_and(|found| found.generation == generation && found.log != log) {
         return Ok(Some(
-            "the checkpoint of this use of the file is another log's: so was its header",
+            "the header was overwritten: the file's checkpoint belongs to another log",
         ));
     }
     let other = beyond::first_is_of_another(file, own, limit, bytes_read)?;
-    Ok(other.then_some("records of another log's or another use's header stand behind this one"))
+    Ok(other.then_some("the header does not match the records, which belong to another log or another use of the file"))
 }
 
 /// Whether a recovery of this file was cut off.
@@ -299,9 +299,7 @@ pub(crate) fn scan(
         damage: match verdict {
             // A file has its length before it is used, so somebody cut it; and with it went whatever said how many
             // offsets were given out (I8).
-            _ if len < RECORDS_POSITION => {
-                Some("the file was cut, in front of where its records begin")
-            }
+            _ if len < RECORDS_POSITION => Some("the file was cut short, before its first record"),
             StopVerdict::End => misplaced,
             StopVerdict::Corrupt(reason) => Some(reason),
         },

@@ -142,7 +142,7 @@ fn act(
         Some(id) => id,
         None => {
             let mut id = [0; 16];
-            fs.random(&mut id).disk("draw an identity for", &plan.dir)?;
+            fs.random(&mut id).disk("generate an identity for", &plan.dir)?;
             LogId(id)
         }
     };

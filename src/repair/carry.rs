@@ -106,7 +106,7 @@ fn carry(
     generation: Generation,
     relative: u32,
 ) -> io::Result<u64> {
-    let changed = || io::Error::other("a record changed while it was carried over");
+    let changed = || io::Error::other("a record changed while it was being copied");
     let Next::Record(at) = cursor.step()? else { return Err(changed()) };
     let bytes = cursor.read(&at)?.ok_or_else(changed)?;
     let body = &bytes[HEADER_LEN..];

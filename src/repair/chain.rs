@@ -69,7 +69,8 @@ impl<'a> Chain<'a> {
     /// The files of a log that has none left but some in the taking: the log's next offset is at least in their names.
     fn nothing_left(&mut self, files: &[Weighed]) {
         let Some(last) = files.last().filter(|_| files[0].name != Offset::ZERO) else { return };
-        let detail = "no segment is left, and the names of these files say that there were some";
+        let detail =
+            "no segment is left, and the names of these files show that the log had segments";
         let begin = files[0].name;
         say(self.plan, &files[0].path, Some(0), Some(begin), detail.to_owned());
         for file in files {
@@ -145,7 +146,7 @@ impl<'a> Chain<'a> {
                 let detail = if short && end.is_some() {
                     format!("the file ends here, its header says {} bytes", own.header.capacity)
                 } else {
-                    format!("{}; more was durable", piece.stop)
+                    format!("{}; data after this point was durable", piece.stop)
                 };
                 say(self.plan, &own.path, Some(position), Some(reached), detail);
                 damaged = true;

@@ -139,7 +139,8 @@ pub(super) fn plan_log(
     let broken = |file: &&Weighed| matches!(&file.fate, Fate::Own(own) if own.found.more);
     if let Some(file) = weighed.iter().find(broken) {
         let path = file.path.display();
-        plan.refused = Some(format!("{path} is broken in more than 4096 places: restore it"));
+        plan.refused =
+            Some(format!("{path} is damaged in more than 4096 places: restore it from a backup"));
         return Ok(plan);
     }
     Chain::new(&mut plan, sizes).build(&weighed);
@@ -173,7 +174,7 @@ fn misnamed(file: &Judged, id: Option<LogId>) -> Option<String> {
     let ours = in_use.base != file.name && Some(in_use.log) == id;
     (ours && matches!(file.verdict, Verdict::Corrupt(_))).then(|| {
         format!(
-            "{} is this log's segment {} by its header: give it that name, or take it away if there is one already",
+            "the header of {} says that it is segment {} of this log: rename the file to match, or move it away if that segment already exists",
             file.path.display(),
             in_use.base,
         )

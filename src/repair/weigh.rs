@@ -85,7 +85,7 @@ pub(super) fn weigh(
                     // A start refuses the log for it, and whose the records are nothing here proves.
                     say(plan, &path, Some(RECORDS_POSITION), Some(name), reason.to_owned());
                     Fate::Drop {
-                        reason: "its header is not the one that was written there".to_owned(),
+                        reason: "its header was overwritten with a different one".to_owned(),
                     }
                 } else {
                     let (lost_header, carry) = (false, false);
@@ -154,7 +154,7 @@ fn rebuild(
         return drop("it is another log's file");
     }
     let Some(proof) = prove(file, judged.name, plan.id, judged.header.as_ref().ok())? else {
-        return drop("nothing in it proves to be this log's");
+        return drop("nothing in it proves that it belongs to this log");
     };
     let len = file.len()?;
     let whole = is_capacity(len);

@@ -446,7 +446,7 @@ fn a_permit_after_a_delay_is_not_valid_before_and_holds_its_bytes() {
     assert_eq!(node.stats().admission.waiting_bytes, 4 * MIB);
     let limited = delayed(1).unwrap_err();
     assert_eq!((limited.reason, limited.level), (LimitReason::Disk, Level::Soft));
-    assert!(limited.detail.contains("may wait out its delay"), "{limited}");
+    assert!(limited.detail.contains("already waiting in delayed writes"), "{limited}");
     drop(second);
     assert_eq!(node.stats().admission.waiting_bytes, 2 * MIB);
     machine.clock.advance(wait);

@@ -121,7 +121,12 @@ fn each_illegal_value_is_answered_with_field_place_and_value() {
             &(CAPACITY_MAX + 4_096).to_le_bytes(),
             field(24, "capacity", CAPACITY_MAX + 4_096, capacity),
         ),
-        (in_use(), 40, &all, field(40, "base offset", NO_BASE, "below all ones in a file in use")),
+        (
+            in_use(),
+            40,
+            &all,
+            field(40, "base offset", NO_BASE, "less than 2^64 - 1 in a file in use"),
+        ),
         (
             in_use(),
             48,
@@ -132,7 +137,12 @@ fn each_illegal_value_is_answered_with_field_place_and_value() {
             in_use(),
             48,
             &999u64.to_le_bytes(),
-            field(48, "previous end", 999, "the base offset, no repair made this"),
+            field(
+                48,
+                "previous end",
+                999,
+                "the base offset, because this file was not made by a repair",
+            ),
         ),
         (in_use(), 80, &[1], field(80, "reserved", 1, "0")),
         (in_use(), 507, &[0x80], field(507, "reserved", 0x80, "0")),

@@ -197,7 +197,7 @@ impl DiskMonitor {
         match answer {
             // Thresholds of nothing say nothing, and its free space says that it is full.
             Ok(space) if space.total == 0 => {
-                let text = "the file system says that it has 0 bytes in all".to_owned();
+                let text = "the file system reports a total size of 0 bytes".to_owned();
                 state.failed = Some(DiskReason::SampleFailed { errno: None, text });
             }
             Ok(space) => {

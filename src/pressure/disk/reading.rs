@@ -140,7 +140,7 @@ impl fmt::Display for Shortage {
         }
         write!(f, "{free} bytes are free, and more than {line} must be left ({keep_above})")?;
         if *inode_line > 0 {
-            write!(f, "; {inodes} inodes, and more than {inode_line} must be left")?;
+            write!(f, "; {inodes} inodes are free, and more than {inode_line} must be left")?;
         }
         Ok(())
     }

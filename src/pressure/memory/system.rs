@@ -127,7 +127,7 @@ impl Reader<'_> {
             Ok(text) => Some(text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                self.warn(&path, &format!("{error}; not counted"));
+                self.warn(&path, &format!("{error}; the file is ignored"));
                 None
             }
         }
@@ -176,7 +176,7 @@ impl Reader<'_> {
         let used = self.used(group).unwrap_or_else(|| {
             self.warn(
                 &dir.join("memory.stat"),
-                "cannot be read; the process's own memory is taken",
+                "cannot be read; using the memory use of this process instead",
             );
             // At least that is in it.
             self.process
@@ -260,7 +260,8 @@ impl MemorySource for SystemMemory {
             (anon, shmem) => Some(anon.unwrap_or(0).saturating_add(shmem.unwrap_or(0))),
         };
         let missing = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        let process = process.ok_or_else(|| missing("/proc/self/status says nothing of memory"))?;
+        let process =
+            process.ok_or_else(|| missing("/proc/self/status does not report memory use"))?;
         let mut reader = Reader { system: self, machine, process, warning };
         let files = ["self/cgroup", "self/mountinfo"].map(|name| {
             let text = reader.control(Path::new("/proc"), name);

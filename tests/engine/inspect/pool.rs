@@ -71,7 +71,7 @@ fn spares_are_counted_by_class_and_by_what_they_are() {
     let said: Vec<String> = report.findings.iter().map(ToString::to_string).collect();
     assert_eq!(said.len(), 2, "{said:?}");
     assert!(said[0].contains("4.seg") && said[0].contains("40960 bytes"), "{said:?}");
-    assert!(said[1].contains("5.seg") && said[1].contains("a start deletes it"), "{said:?}");
+    assert!(said[1].contains("5.seg") && said[1].contains("the next start deletes it"), "{said:?}");
 }
 
 #[test]
