@@ -98,10 +98,10 @@ pub enum Limited {
     #[error("{0} is short of memory")]
     Memory(NodeId),
     /// No majority of the copies has room for it.
-    #[error("most copies have no room for it")]
+    #[error("too little disk space for this write on the shard's owner or on most of its copies")]
     Room,
     /// The shard's state is larger than a snapshot may be.
-    #[error("the shard holds too much")]
+    #[error("the shard's state exceeds the size limit of a snapshot")]
     State,
 }
 

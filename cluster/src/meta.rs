@@ -187,11 +187,13 @@ pub enum Refused {
     HasNoCopy(NodeId, ShardId),
     #[error("{0} is being moved")]
     Moving(ShardId),
-    #[error("the value has been changed meanwhile")]
+    #[error("the value was changed by another request")]
     OtherRevision(Option<u64>),
     #[error("{0}")]
     Invalid(String),
-    #[error("the cluster writes format {writes}, and this node reads up to {reads}: upgrade it")]
+    #[error(
+        "the cluster writes format {writes}, and this node reads up to {reads}: upgrade this node"
+    )]
     TooOld { writes: u32, reads: u32 },
 }
 
@@ -211,13 +213,13 @@ impl Command {
     pub fn check(&self) -> Result<(), Refused> {
         match self {
             Self::Join(_, about) => {
-                at_most("bytes of an address", about.address.len(), TEXT_MAX)?;
-                at_most("bytes of a version", about.version.len(), TEXT_MAX)?;
-                at_most("bytes of a zone", about.zone.len(), TEXT_MAX)
+                at_most("bytes in the address", about.address.len(), TEXT_MAX)?;
+                at_most("bytes in the version", about.version.len(), TEXT_MAX)?;
+                at_most("bytes in the zone", about.zone.len(), TEXT_MAX)
             }
             Self::Put { name, value, .. } => {
-                at_most("bytes of a name", name.len(), TEXT_MAX)?;
-                at_most("bytes of a value", value.as_ref().map_or(0, Bytes::len), VALUE_MAX)
+                at_most("bytes in the name", name.len(), TEXT_MAX)?;
+                at_most("bytes in the value", value.as_ref().map_or(0, Bytes::len), VALUE_MAX)
             }
             Self::Append { records, .. } => {
                 at_most("bytes of records", size_of_records(records), RECORDS_MAX)
@@ -366,7 +368,9 @@ impl Meta {
     ) -> Result<(), Refused> {
         let old = self.shards.get(&shard).ok_or(Refused::NoShard(shard))?;
         check(old.epoch == epoch && old.reached > 0, || Refused::Moving(shard))?;
-        check(!nodes.is_empty(), || Refused::Invalid("a shard needs a copy".to_owned()))?;
+        check(!nodes.is_empty(), || {
+            Refused::Invalid("a shard needs at least one copy".to_owned())
+        })?;
         nodes.difference(&old.nodes()).try_for_each(|node| self.check_active(*node))?;
         let since = epoch.saturating_add(1);
         // A former copy is still whole, and its node must not get a second vote.

@@ -258,7 +258,7 @@ impl<M: Machine> Slot<M> {
                 (Stage::Busy, Outcome::Opened(Err(Unopened::Disk(why)))) => return Err(why.to_string()),
                 (Stage::Busy, Outcome::Opened(Err(Unopened::Lost(term, why)))) => {
                     let why = format!(
-                        "this copy has lost entries, and waits for a leader that the other copies elect without it: {why}"
+                        "this copy has lost entries, and waits until the other copies elect a leader without its vote: {why}"
                     );
                     asked.events.push(Event::Failed { log: slot.log, why: why.clone() });
                     (slot.stage, slot.failure, slot.loss) = (Stage::Lost(term), Some(why), None);

@@ -31,7 +31,7 @@ pub(crate) fn encode(value: &impl Serialize, out: Vec<u8>) -> Vec<u8> {
 pub(crate) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, Unreadable> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        _ => Err(Unreadable(format!("{what} is damaged, or of a later version"))),
+        _ => Err(Unreadable(format!("{what} is damaged, or was written by a newer version"))),
     }
 }
 

@@ -188,7 +188,7 @@ fn open(disk: &dyn Disk, log: LogId, loss: Option<Loss>) -> Result<Store, Unopen
     };
     let ends = noted.unwrap_or_default();
     if store.writer.end() < ends.end && !planted::is(Fault::ShortLogTakenForWhole) {
-        return Err(lost(format!("{log} ends earlier than it did")));
+        return Err(lost(format!("{log} is shorter than it was before")));
     }
     let newest = bases.last().copied().unwrap_or(0);
     store.resume(bases, newest + disk.newest_file(&log.part(newest))?, ends);

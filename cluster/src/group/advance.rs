@@ -140,7 +140,7 @@ impl Group {
         let Some(members) = self.applied.apply(entry, machine)? else { return Ok(()) };
         for change in convert::changes(self.members(), &members) {
             let changed = self.raw.apply_conf_change(&change);
-            changed.map_err(|why| format!("a change of members does not fit: {why}"))?;
+            changed.map_err(|why| format!("a membership change cannot be applied: {why}"))?;
         }
         self.raw.mut_store().members = members;
         self.changed();

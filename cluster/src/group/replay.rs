@@ -34,7 +34,7 @@ impl Applied {
     ) -> Result<Option<Members>, String> {
         *self = Self { at: entry.at, bytes: self.bytes + weight(&entry.data) };
         if entry.is_change {
-            return wire::decode("a change of members", &entry.data).map(Some).map_err(|why| why.0);
+            return wire::decode("a membership change", &entry.data).map(Some).map_err(|why| why.0);
         }
         if !entry.data.is_empty() {
             machine.apply(entry.at, &entry.data)?;

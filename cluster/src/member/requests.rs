@@ -33,10 +33,10 @@ pub enum RequestError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// It was not done. It may be tried again.
-    #[error("the cluster has no leader that takes it; a majority of its nodes must be up")]
+    #[error("the cluster has no leader to accept the request; a majority of its nodes must be up")]
     Unavailable,
     /// It may or may not take effect.
-    #[error("the cluster did not confirm it; it may still take effect")]
+    #[error("the cluster did not confirm the request; it may still take effect")]
     Unknown,
 }
 

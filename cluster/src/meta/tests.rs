@@ -51,7 +51,7 @@ fn a_format_is_written_when_all_nodes_read_it_and_older_nodes_stay_out_then() {
     meta.apply(Command::SetRole(NodeId(4), Role::Left)).unwrap();
     assert_eq!(meta.format, FORMAT + 1);
     for key in [1, 5] {
-        assert!(refusal(&mut meta, reading(key, FORMAT)).ends_with("upgrade it"));
+        assert!(refusal(&mut meta, reading(key, FORMAT)).ends_with("upgrade this node"));
     }
 }
 

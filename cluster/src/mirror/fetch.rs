@@ -70,16 +70,16 @@ pub(super) async fn serve(mirrors: &Mirrors, mut guest: Guest) -> io::Result<()>
 fn answer(mirror: &Arc<Mirror>, ask: &Ask) -> Result<Answer, String> {
     let (first, end) = {
         let state = mirror.state();
-        let logs = state.logs.as_ref().ok_or("it has no copy")?;
+        let logs = state.logs.as_ref().ok_or("that node has no copy of the shard")?;
         match logs.all.get(&*ask.name) {
             Some(held) => (held.floor.max(ask.from), held.end),
             None if ask.name.is_empty() => return Ok(Answer::List(logs.list())),
             None if logs.version >= ask.version => return Ok(Answer::Gone),
-            None => return Err("it is behind".to_owned()),
+            None => return Err("that node's copy is behind".to_owned()),
         }
     };
     if end <= ask.from {
-        return Err("it is behind".to_owned());
+        return Err("that node's copy is behind".to_owned());
     }
     let (mut records, mut next) = (Vec::new(), first);
     let failed = |why: ReadError| format!("{}: {why}", ask.name);
@@ -137,7 +137,7 @@ pub(super) async fn make_room(mirror: Arc<Mirror>, running: Running<Replica>) {
         if let Ok(Ok(Answer::List(list))) = timeout(PATIENCE, list).await {
             let mirror = mirror.clone();
             if let Ok(Err(why)) = spawn_blocking(move || mirror.prune(list)).await {
-                tracing::debug!(why, "the copy of {shard} cannot make room");
+                tracing::debug!(why, "the copy of {shard} cannot free disk space");
             }
         }
     }
@@ -171,7 +171,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
             let was = std::mem::replace(&mut mirror.state().fetch_trouble, trouble.clone());
             if let Some(why) = trouble {
                 if was.is_none() {
-                    tracing::warn!(why, "the copy of {shard} is not whole; trying again");
+                    tracing::warn!(why, "the copy of {shard} is incomplete; trying again");
                 }
                 sleep(AGAIN).await;
             }
@@ -318,7 +318,11 @@ async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Option<Part>> {
         Answer::Records { first, end, records } => (first, end, records),
         Answer::Gone => return Ok(None),
         Answer::Refused(why) => return Err(io::Error::other(why)),
-        Answer::List(_) => return Err(io::Error::other("the answer does not fit the question")),
+        Answer::List(_) => {
+            return Err(io::Error::other(
+                "that node sent a list of logs instead of the requested records",
+            ));
+        }
     };
     let mut records = Vec::new();
     while !bytes.is_empty() {
@@ -326,7 +330,7 @@ async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Option<Part>> {
         records.push(record.ok_or_else(|| io::Error::other("a record cannot be read"))?);
     }
     if first + records.len() as u64 <= ask.from {
-        return Err(io::Error::other("it lacks records too"));
+        return Err(io::Error::other("that node lacks the records too"));
     }
     Ok(Some(Part { first, end, records }))
 }

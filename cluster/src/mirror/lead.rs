@@ -276,7 +276,11 @@ impl Lead {
             }
             Verdict::Limited(why) => return refuse(LimitReason::Disk, why.to_string()),
             Verdict::Unwritten => {
-                return refuse(LimitReason::Disk, "the owner's disk does not keep up".to_owned());
+                return refuse(
+                    LimitReason::Disk,
+                    "the disk of the node that owns the shard cannot keep up with the writes"
+                        .to_owned(),
+                );
             }
         };
         if wait.is_zero() { Decision::Admit(permit) } else { Decision::Delay { wait, permit } }

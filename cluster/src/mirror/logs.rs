@@ -26,7 +26,7 @@ impl List {
         for (name, range) in &list.logs {
             LogName::new(name).map_err(|why| why.to_string())?;
             if range.start > range.end {
-                return Err(format!("{name} begins behind its end"));
+                return Err(format!("{name} has a start offset greater than its end offset"));
             }
         }
         Ok(list)
@@ -157,7 +157,7 @@ impl Logs {
         mut entry: Bytes,
         mut appends: impl FnMut(&str),
     ) -> Result<bool, String> {
-        let unreadable = || format!("entry {index} is damaged, or of a later version");
+        let unreadable = || format!("entry {index} is damaged, or was written by a newer version");
         let mut frees = false;
         self.version = index;
         while let Some(&kind) = entry.first() {
@@ -182,13 +182,15 @@ impl Logs {
             (None, Op::Append { first: 0, .. }) if LogName::new(name).is_ok() => {
                 self.all.entry(name.into()).or_default()
             }
-            (None, _) => return Err("is no log"),
+            (None, _) => return Err("is not a known log"),
         };
         if !std::mem::replace(&mut held.is_changed, true) {
             self.changed.insert(name.into());
         }
         match op {
-            Op::Append { first, .. } if first != held.end => return Err("does not end there"),
+            Op::Append { first, .. } if first != held.end => {
+                return Err("does not end at the offset where the entry appends");
+            }
             Op::Append { records, .. } => held.append(records),
             Op::Truncate { before } => {
                 held.floor = before.clamp(held.floor, held.end);

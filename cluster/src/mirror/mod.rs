@@ -362,7 +362,9 @@ impl Replica {
     }
 
     fn needed(&self) -> Result<(&Arc<Mirror>, MutexGuard<'_, State>), String> {
-        self.current().ok_or_else(|| "this node has a later copy, or no such shard".to_owned())
+        self.current().ok_or_else(|| {
+            "this node's copy of the shard was replaced, or the node has no such shard".to_owned()
+        })
     }
 
     fn replace(&self, list: &Bytes, keeps: bool) -> Result<Option<u64>, String> {

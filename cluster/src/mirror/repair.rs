@@ -66,7 +66,7 @@ impl State {
             tracing::error!(
                 log = &**name,
                 why = damage.why,
-                "a copy is damaged, and needs another one for its repair"
+                "a copy is damaged, and must be repaired from another copy"
             );
         }
         if old.is_none_or(|old| (old.differs, old.offset) < (damage.differs, damage.offset)) {

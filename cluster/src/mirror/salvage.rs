@@ -134,7 +134,8 @@ fn ranges(
     for (nth, mut entry) in merged.before.iter().chain(&merged.after).cloned().enumerate() {
         while let Some(start) = entry.iter().position(|kind| *kind != op::NOTHING) {
             entry = entry.slice(start..);
-            let (name, op) = op::take_op(&mut entry).ok_or("an entry is of a later version")?;
+            let (name, op) =
+                op::take_op(&mut entry).ok_or("an entry was written by a newer version")?;
             let name = String::from_utf8_lossy(&name).into_owned();
             let (floor, end) = match op {
                 Op::Append { first, records } => {
@@ -228,7 +229,7 @@ pub fn salvage(nodes: &[Node], layout: Layout) -> Result<Salvaged, String> {
     }
     let Some((first, _)) = opened.iter().find(|(_, logs)| !logs.is_empty()) else {
         return Err(
-            "no directory is that of a cluster's node; a single broker needs only to be started"
+            "none of the directories belongs to a cluster node; to use a single broker's directory, just start the broker on it"
                 .to_owned(),
         );
     };

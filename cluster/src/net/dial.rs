@@ -137,8 +137,10 @@ impl Dialer {
         let shaken = self.secret.connector.connect(ServerName::from(socket.ip()), stream).await;
         let mut stream = shaken.map_err(|why| {
             io::Error::other(match why.get_ref().and_then(|why| why.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_)) => "it has another secret".to_owned(),
-                _ => format!("it is no node of a cluster: {why}"),
+                Some(rustls::Error::InvalidCertificate(_)) => {
+                    "it has a different cluster secret".to_owned()
+                }
+                _ => format!("it is not a cluster node: {why}"),
             })
         })?;
         if stream.get_ref().1.alpn_protocol().is_none() {

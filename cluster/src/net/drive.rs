@@ -94,7 +94,7 @@ impl<M: Machine> Driver<M> {
             Ok(done) => self.member.done(SystemClock.elapsed(), done),
             // Its copy would wait for ever.
             Err(error) => {
-                tracing::error!(%error, "this node leaves its groups, because a disk job did not end");
+                tracing::error!(%error, "this node stops replicating, because a disk task ended abnormally");
                 self.is_ending = true;
             }
         }

@@ -166,7 +166,7 @@ impl Greeter {
 
     fn called_by_stranger(&self, known: &mut Known, node: NodeId, address: String, to: NodeId) {
         let why = format!(
-            "a cluster with this secret exists, and its {node} at {address} calls this address as {to}: to replace that node, \
+            "a cluster with this secret already exists, and its {node} at {address} expects {to} at this address: to replace that node, \
              start with an empty directory and --join {address}"
         );
         // It has founded a cluster of its own where a member has lost its directory.
@@ -174,7 +174,7 @@ impl Greeter {
             known.refusal = Some(why.clone());
             self.changed.notify_one();
         } else if known.seat.is_some() && known.caller.is_none() {
-            tracing::warn!("{node} of another cluster, at {address}, calls this address as {to}");
+            tracing::warn!("{node} of another cluster, at {address}, expects {to} at this address");
         }
         known.caller = Some((address, why));
     }
@@ -212,14 +212,22 @@ impl Greeter {
         let (me, judge) = (known.seat.map_or(NodeId(0), |own| own.node), &other.address);
         let what = match verdict {
             Verdict::Welcome => return Ok(()),
-            Verdict::Wait => return Err("it still hears an earlier run of this node".into()),
-            Verdict::Twice(address) => format!("a copy of {me}, which runs at {address}"),
+            Verdict::Wait => {
+                return Err(
+                    "it is waiting to be sure that this node's previous process has stopped".into(),
+                );
+            }
+            Verdict::Twice(address) => {
+                format!("a copy of {me}, which is already running at {address}")
+            }
             Verdict::Older => {
-                format!("an old copy of {me}: the node at {judge} knows a later start")
+                format!(
+                    "an old copy of {me}: the node at {judge} has seen a more recent start of that node"
+                )
             }
         };
         let why = format!(
-            "this directory is {what}. It would forget what that has confirmed: start with an empty directory and --join {judge}"
+            "this directory is {what}. Running from it could lose writes that the node has confirmed: start with an empty directory and --join {judge}"
         );
         (known.refusal, known.runs.refusal) = (Some(why.clone()), Some(why.clone()));
         self.changed.notify_one();

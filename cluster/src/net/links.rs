@@ -288,7 +288,7 @@ async fn listen(
             }
             Some(ended) = members.join_next() => {
                 if let Ok(Err(why)) = ended && why.kind() == io::ErrorKind::InvalidData {
-                    tracing::warn!(%why, "a node sent what this one cannot read");
+                    tracing::warn!(%why, "another node sent a message that this node cannot read");
                 }
             }
         }

@@ -49,7 +49,7 @@ pub(super) async fn keep_runs(greeter: &Greeter, engine: Node, end: impl Future)
             (known.runs.clone(), known.refusal.is_some())
         };
         if let Err(error) = on_disk(&engine, move |disk| Ok(write_last(disk, RUNS, &runs)?)).await {
-            tracing::warn!(%error, "the starts of other nodes cannot be stored");
+            tracing::warn!(%error, "the record of other nodes' restarts cannot be saved");
         }
         if is_refused {
             break;
@@ -116,7 +116,7 @@ pub(super) async fn take(
                 contacts(may).iter().for_each(|to| links.send(to, &ask));
             }
             () = &mut end, if !options.join.is_empty() => {
-                let silent = format!("no answer; it must reach {own}, and a majority of its nodes");
+                let silent = format!("no answer; that node must be able to reach both this node at {own} and a majority of the cluster's nodes");
                 let said = |to: &String| format!("{to}: {}", failure(&links.failures, to, None).as_ref().unwrap_or(&silent));
                 return Err(StartError::Unanswered(Vec::from_iter(contacts(may).iter().map(said)).join("; ")));
             }

@@ -57,7 +57,7 @@ impl Secret {
         if secret.len() < SECRET_MIN {
             let len = secret.len();
             return Err(format!(
-                "the cluster's secret has {len} bytes, and needs {SECRET_MIN} random ones"
+                "the cluster's secret has {len} bytes, but needs at least {SECRET_MIN} random bytes"
             ));
         }
         let mut seed = [0; 32];

@@ -105,11 +105,11 @@ impl Loader {
             return Err(damaged(end, "entries are missing"));
         }
         if self.places.iter().zip(self.places.iter().skip(1)).any(|(a, b)| a.term > b.term) {
-            return Err(damaged(end, "terms go back"));
+            return Err(damaged(end, "an entry has a lower term than the one before it"));
         }
         // Such a copy would count votes by members that are two changes old, and could lead beside another one.
         if self.changes.iter().filter(|index| **index > self.commit).count() > 1 {
-            return Err(damaged(end, "two changes of members are open"));
+            return Err(damaged(end, "more than one membership change is uncommitted"));
         }
         // Entries before the snapshot stay for followers that are behind. The first one gives its term.
         if self.first <= before.index

@@ -102,7 +102,10 @@ fn a_gap_and_a_record_of_a_later_version_are_refused() {
     let gap = Loader::new(0).push(1, &log[1].head, &log[1].body);
     assert_eq!(gap.unwrap_err().0, "at offset 0: records are missing");
     let later = Loader::new(5).push(5, &[0, 9, 0], &[]);
-    assert_eq!(later.unwrap_err().0, "at offset 5: a record is damaged, or of a later version");
+    assert_eq!(
+        later.unwrap_err().0,
+        "at offset 5: a record is damaged, or was written by a newer version"
+    );
 }
 
 #[test]

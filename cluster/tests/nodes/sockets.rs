@@ -145,7 +145,10 @@ async fn a_node_that_cannot_join_is_told_why() {
             (Secret::new(&[b'b'; 32]).unwrap(), Duration::from_secs(5));
     };
     let said = refusal("2", &address, other_secret).await;
-    assert_eq!(said, format!("cannot join the cluster: {address}: it has another secret"));
+    assert_eq!(
+        said,
+        format!("cannot join the cluster: {address}: it has a different cluster secret")
+    );
     for wrong in ["", "host", "host:0", "0.0.0.0:7273", "http://host:7273"] {
         assert!(refusal("3", wrong, |_| {}).await.ends_with("write it as host:port"), "{wrong}");
     }

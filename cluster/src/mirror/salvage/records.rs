@@ -99,7 +99,7 @@ impl Sources {
         }
         let Some(end) = needed else { return Ok((None, 0)) };
         let joined = self.rewrite(name, range.start..end, scratch);
-        let (log, lost) = joined.map_err(|why| format!("{name} cannot be put together: {why}"))?;
+        let (log, lost) = joined.map_err(|why| format!("{name} cannot be reassembled: {why}"))?;
         Ok((Some(Local { log, base: range.start, end }), lost))
     }
 

@@ -74,7 +74,7 @@ fn a_node_that_has_lost_entries_elects_nobody_and_is_repaired() {
         assert!(shard["owner"].is_null(), "{shard}");
         shard["copies"][2]["catching_up"]["error"]
             .as_str()
-            .is_some_and(|why| why.contains("waits for a leader"))
+            .is_some_and(|why| why.contains("waits until the other copies elect a leader"))
     });
     ask_once(nodes.url(2), "POST /queue/jobs/messages", "refused").has(503);
     nodes.start(1);
@@ -181,7 +181,7 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
     std::fs::remove_dir_all(nodes.home(1)).unwrap();
     serve(&nodes, 1, &nodes.own_flags(1))
         .exits(3)
-        .says(&["a cluster with this secret exists", "--join"]);
+        .says(&["a cluster with this secret already exists", "--join"]);
     std::fs::remove_dir_all(nodes.home(1)).unwrap();
     nodes.start_together(&[1]);
     assert_eq!(nodes.view(1)["node"], 4);
