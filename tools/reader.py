@@ -1511,7 +1511,7 @@ def check_spare_file(report, path):
     with Segment(path) as segment:
         header = read_header(segment)
         if isinstance(header, HeaderFault):
-            report.add("unused", path, f"header, {header.text}; a start deletes it")
+            report.add("unused", path, f"header, {header.text}; the next start deletes it")
             return
         state = "header of a file in use, not stamped as a spare yet; " if header.in_use else ""
         report.add("spare", path, f"{state}generation {header.generation}; {leftovers_text(segment)}")

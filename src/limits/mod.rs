@@ -173,7 +173,7 @@ pub struct MemoryLimits {
     pub hard: Fraction,
     /// By how much use must be below a line before that level ends; 5% by default.
     pub clear: Fraction,
-    /// And for how long; 10 s by default.
+    /// And for how long; 5 s by default.
     #[serde(with = "span")]
     pub hold: Duration,
 }

@@ -28,7 +28,7 @@ impl fmt::Display for DiskReading {
         }
         let (free, total) = (About(self.free), About(self.total));
         write!(f, "has {free} of {total} free")?;
-        if self.inodes > 0 {
+        if self.reason == DiskReason::Inodes {
             write!(f, " and {} of {} inodes", self.inodes_available, self.inodes)?;
         }
         // The lines of what is short: those of bytes say nothing where inodes are, and none does where it is not known.

@@ -141,7 +141,9 @@ pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
         why = silence.watch(ping) => why,
     };
     match why.kind() {
-        io::ErrorKind::InvalidData => tracing::warn!(%why, "a node sent what this one cannot read"),
+        io::ErrorKind::InvalidData => {
+            tracing::warn!(%why, "another node sent a message that this node cannot read")
+        }
         _ => tracing::debug!(%why, "a connection from another node has ended"),
     }
 }

@@ -146,7 +146,7 @@ pub(crate) fn missing(dir: &Path, name: &LogName, all: &[LogName]) -> Failure {
     let near = similar(name.as_str(), all.iter().map(LogName::as_str));
     let failure = match (near.as_slice(), all.len()) {
         ([], 0) => failure.and("; it holds no logs"),
-        ([], count) => failure.and(format_args!("; none of its {count} has a similar name")),
+        ([], _) => failure.and("; none of its logs has a similar name"),
         (near, _) => failure.and(format_args!("; similar names: {}", near.join(", "))),
     };
     failure.with("similar", near)

@@ -174,7 +174,7 @@ fn case_I2_a_spare_says_so_and_tells_its_leftovers_by_generation() {
     let shown = run("inspect {} --records", &path).exits(0);
     for text in [
         "  state       spare, holds no messages; tiny, 12 KiB, generation 2",
-        "  spare       stamped; a start stamps it with generation 3",
+        "  spare       stamped; the next start stamps it with generation 3",
         "  content     4 KiB: 3.9 KiB of zeroes, 104 B of leftovers of earlier uses",
         "  leftovers   generation 1: 2 records, 104 B, from byte 8192",
     ] {
@@ -202,7 +202,7 @@ fn case_I2_a_file_given_up_is_no_segment_any_more_wherever_one_stands() {
     let shown = run("inspect {} --records", &path).exits(0);
     for text in [
         "given up, holds no messages; its header still says in use",
-        "given up by its log, not stamped yet; a start stamps it with generation ",
+        "given up by its log, not stamped yet; the next start stamps it with generation ",
         ", the use that ended when the file was given up: ",
     ] {
         assert!(shown.text().contains(text), "{text:?} is not in {}", shown.text());

@@ -56,7 +56,7 @@ fn a_log_that_is_not_there_is_told_with_similar_names() {
     assert!(told.stderr.contains("there is no log ordres"), "{}", told.stderr);
     assert!(told.stderr.contains("similar names: orders, orders-eu"), "{}", told.stderr);
     assert_eq!(told.error()["similar"], serde_json::json!(["orders", "orders-eu"]));
-    run("read {} zzz", &dir.data()).exits(3).says(&["none of its 3 has a similar name"]);
+    run("read {} zzz", &dir.data()).exits(3).says(&["none of its logs has a similar name"]);
     assert!(!dir.data().join("logs/ordres").exists(), "reading makes no log");
 }
 

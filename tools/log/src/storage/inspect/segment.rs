@@ -104,11 +104,11 @@ fn standing_text(standing: Standing) -> String {
         SpareState::BeingMade => "being made, as its name says",
     };
     let then = match (standing.next_generation, standing.state) {
-        (Some(next), _) => format!("a start stamps it with generation {}", next.get()),
+        (Some(next), _) => format!("the next start stamps it with generation {}", next.get()),
         (None, SpareState::Stamped | SpareState::GivenUp) => {
-            "a start deletes it, as there is no generation after this one".to_owned()
+            "the next start deletes it, as there is no generation after this one".to_owned()
         }
-        (None, _) => "a start deletes it".to_owned(),
+        (None, _) => "the next start deletes it".to_owned(),
     };
     format!("{what}; {then}")
 }
@@ -163,7 +163,10 @@ fn record_lines(report: &SegmentReport, out: &mut Vec<Line>) {
     if let Some((position, by)) = report.vouched {
         out.push((
             "vouched",
-            format!("all below byte {position} was durable: so says {}", vouched_by(by)),
+            format!(
+                "everything below byte {position} was durable, according to {}",
+                vouched_by(by)
+            ),
         ));
     }
     if let Some(stop) = report.stop {

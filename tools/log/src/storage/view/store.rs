@@ -102,7 +102,7 @@ impl Store {
             }
             for entry in inner {
                 let Some(part) = entry.name.to_str() else {
-                    return Err(refused(&dir.join(&entry.name), "a name that is not text"));
+                    return Err(refused(&dir.join(&entry.name), "a name that is not valid UTF-8"));
                 };
                 folders.push(if folder.is_empty() {
                     part.to_owned()

@@ -375,7 +375,7 @@ impl Restore {
         as_json: bool,
     ) -> Result<(), Failure> {
         super::warn_of_damage(summary);
-        let Plan { admin, messages, expired, .. } = &sender.plan;
+        let Plan { admin, needs_tokens, messages, expired, .. } = &sender.plan;
         let queues = (sender.plan.queues.len() - sender.deleted.len()) as u64;
         let excess = sender.plan.excess.found().filter(|of| !sender.deleted.contains(of.0));
         if as_json {
@@ -404,6 +404,11 @@ impl Restore {
         }
         if has_admin == Some(false) && !admin.is_empty() {
             output::note("the broker was not empty, so it keeps its own tokens, limits and rates");
+        }
+        if has_admin == Some(true) && *needs_tokens {
+            output::note(
+                "the backup's tokens are restored, so every command now needs one of them, or the broker's admin token",
+            );
         }
         if has_admin.is_some() && !self.resume && queues > 0 {
             output::note("the queues are paused; `plimsoll queue resume NAME` resumes a queue");

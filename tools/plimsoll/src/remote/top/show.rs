@@ -48,7 +48,8 @@ fn gauges(node: &Value) -> Vec<String> {
     let disks = all(&node["data"]).iter().flat_map(|dir| all(&dir["disks"])).map(|disk| {
         let [free, soft, hard] =
             ["free_bytes", "soft_bytes", "hard_bytes"].map(|of| bytes(&disk[of]));
-        let full = disk["hard_in_ms"].as_u64().map(|ms| format!(", full in {}", age(ms)));
+        let full = disk["hard_in_ms"].as_u64().filter(|ms| *ms > 0);
+        let full = full.map(|ms| format!(", full in {}", age(ms)));
         let (full, dir) = (full.unwrap_or_default(), text(&disk["dirs"][0]));
         format!(
             "disk    {}: {free} free{full}; slowed below {soft}, refused below {hard}  {dir}",

@@ -191,7 +191,9 @@ fn cells(title: &str, [free, of, lines @ ..]: [u64; 6], text: fn(u64) -> String)
 
 fn forecast(disk: &DiskReading, told: bool, look: &Look) -> String {
     match (disk.hard_in, look.rates_over) {
-        _ if disk.free <= disk.thresholds.hard => "free space is already at level hard".to_owned(),
+        _ if disk.level >= Level::Hard || disk.free <= disk.thresholds.hard => {
+            "free space is already at level hard".to_owned()
+        }
         (Some(time), _) => {
             let text = format!("hard in about {}, at the rate of the last minute", about(time));
             output::styled(ODD, text)

@@ -98,6 +98,14 @@ fn lose_the_last_response(url: &str) -> String {
 }
 
 #[test]
+fn a_restore_says_that_the_broker_now_needs_a_token() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let restored = backup("restore {}", broker.url(), &recorded());
+    restored.exits(0).says(&["every command now needs one of them"]);
+}
+
+#[test]
 fn a_restore_is_not_locked_out_by_the_tokens_that_it_restores() {
     let nodes = Nodes::three();
     let restored = backup("restore {} --json", &lose_the_last_response(nodes.url(2)), &recorded());
