@@ -17,7 +17,7 @@ use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, Qu
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
-use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
+use crate::owner::{self, Files, Inbox, Layout, MOVERS, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::reserve::Account;
@@ -39,8 +39,6 @@ const BLOCKING: usize = 24;
 const RESULTS_MAX: usize = 64 << 20;
 /// Stack traces get half of what results get, and at most this.
 const TRACES_MAX: usize = 32 << 20;
-/// Shards of one device that move many messages at a time.
-const MOVERS: usize = 2;
 /// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
 /// get a limit of that size.
 const YOUNG_MAX: u64 = 64 << 20;
@@ -492,7 +490,7 @@ pub(super) async fn start(
             shard_log: if cluster.is_some() { ShardLog::Never } else { options.shard_log },
             young_bytes: AtomicU64::new(0),
             young_max: options.node.segment_size.clamp(256 << 10, YOUNG_MAX),
-            movers: Arc::new(Semaphore::new(MOVERS)),
+            movers: Arc::new(Semaphore::new(MOVERS.into())),
             rewriter: Arc::new(Semaphore::new(1)),
             dedup_bytes: AtomicU64::new(0),
             registry: Arc::clone(&registry),

@@ -35,8 +35,8 @@ pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{
-    Blocked, LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
-    check_size,
+    Blocked, LargeMessages, Layout, Listed, MOVERS, Registry, STOP_MAX, Shared, VolumeSize,
+    check_room, check_size,
 };
 
 use crate::task::{on_other_thread, spawn};

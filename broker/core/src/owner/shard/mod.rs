@@ -45,7 +45,7 @@ pub(crate) use registry::{Listed, Registry};
 pub(crate) use reserve::Blocked;
 pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
-pub(crate) use shared::{Layout, Shared};
+pub(crate) use shared::{Layout, MOVERS, Shared};
 pub(super) use side_log::{relocated_from, unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 pub(super) use volume::Volume;

@@ -18,6 +18,8 @@ use tokio::sync::Semaphore;
 
 /// Bytes of idempotency keys of all shards of a node.
 pub(crate) const DEDUP_BYTES: usize = 64 << 20;
+/// Shards of one device that move many messages at a time, if that is urgent.
+pub(crate) const MOVERS: u8 = 2;
 
 /// What the owners of one node share.
 #[derive(Debug)]

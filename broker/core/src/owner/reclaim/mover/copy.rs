@@ -1,5 +1,6 @@
 //! One round of moving: the reads and writes. All of it blocks.
 
+use super::pace::Pace;
 use crate::dedup::{self, CarriedEntry};
 use crate::event::{Place, STUBS_MAX, Stamp, YoungEntry};
 use crate::logs::{Log, Ticket};
@@ -13,8 +14,6 @@ use plimsoll::{Offset, Record, WriteClass};
 const STUB_BYTES: u64 = 128;
 /// The most bytes of one append.
 const APPEND_BYTES: u64 = 1 << 20;
-/// So many logs are synced at a time. More would keep the committers from publishes.
-const SYNCS_AT_ONCE: usize = 8;
 
 /// An unmoved message.
 #[derive(Debug)]
@@ -42,6 +41,12 @@ pub(super) struct Task {
     /// The band's log. Without one the messages are to be written again in the shard's log.
     pub(super) to: Option<Log>,
     pub(super) items: Vec<Item>,
+}
+
+impl Task {
+    fn bytes(&self) -> u64 {
+        self.items.iter().map(Item::bytes).sum()
+    }
 }
 
 #[derive(Debug)]
@@ -94,7 +99,7 @@ impl Round {
         self.items().map(Item::bytes).sum()
     }
 
-    pub(super) fn run(mut self) -> Outcome {
+    pub(super) fn run(mut self, mut pace: Pace) -> Outcome {
         let mut outcome = Outcome::default();
         blocking_step!("move_copy", |_| Outcome::default());
         match append_all(&self.dedup, &dedup::encode(&self.at, &self.keys)) {
@@ -109,20 +114,19 @@ impl Round {
                 items.for_each(|item| item.is_finished = false);
             }
         }
-        let mut reads = self.read().into_iter();
-        for tasks in self.tasks.chunks(SYNCS_AT_ONCE) {
+        let mut reads = self.read(&mut pace).into_iter();
+        let mut left = &self.tasks[..];
+        while let Some(tasks) = left.split_off(..pace.logs_at_once(left.iter().map(Task::bytes))) {
             let mut staged = Vec::new();
             for (task, read) in tasks.iter().zip(&mut reads) {
                 match &task.to {
-                    Some(to) => staged.push((task, to, stage(to, &task.items, read))),
+                    Some(to) => staged.push((task, to, stage(to, &task.items, read, &pace))),
                     None => rewrite(task, read, &mut outcome.rewritten),
                 }
             }
             for (task, to, (ticket, failure)) in staged {
                 // The last append is durable only with all before it.
-                let failed = ticket.and_then(|ticket| ticket.wait().err());
-                let failure =
-                    failed.map(|error| Failure::Other(error.reason.to_string())).or(failure);
+                let failure = ticket.and_then(wait).or(failure);
                 let end = to.durable();
                 for item in task.items.iter().take_while(|item| item.offset < end) {
                     *(if item.is_stub() { &mut outcome.stubs } else { &mut outcome.messages }) += 1;
@@ -134,7 +138,7 @@ impl Round {
     }
 
     /// Reads the messages of all tasks in one pass over the shard's log.
-    fn read(&self) -> Vec<Read> {
+    fn read(&self, pace: &mut Pace) -> Vec<Read> {
         let mut order = Vec::new();
         for (of, task) in self.tasks.iter().enumerate() {
             // Entries that were written again stand behind later ones, and a band is read in order.
@@ -161,17 +165,27 @@ impl Round {
                 Ok(record) => read.records.push(record),
                 Err(error) => read.error = Some(error),
             }
+            pace.after_read(item.bytes(), || self.shard.tail());
         }
         reads
     }
 }
 
+/// Waits until an append is durable. Gives the failure if it is not.
+fn wait(ticket: Ticket) -> Option<Failure> {
+    ticket.wait().err().map(|error| Failure::Other(error.reason.to_string()))
+}
+
 /// Stages what was read of `items`. Gives the last ticket, and why that is not all.
-fn stage(to: &Log, items: &[Item], read: Read) -> (Option<Ticket>, Option<Failure>) {
+fn stage(to: &Log, items: &[Item], read: Read, pace: &Pace) -> (Option<Ticket>, Option<Failure>) {
     let (mut last, mut from) = (None, 0);
     while from < read.records.len() {
+        let most = pace.write_max().min(APPEND_BYTES);
+        if let Some(failure) = last.take_if(|_| most < APPEND_BYTES).and_then(wait) {
+            return (None, Some(failure));
+        }
         let (mut end, mut bytes) = (from, 0);
-        while end < read.records.len() && bytes < APPEND_BYTES {
+        while end < read.records.len() && bytes < most {
             bytes += items[end].bytes();
             end += 1;
         }

@@ -4,6 +4,7 @@
 //! both, under the same offset.
 
 mod copy;
+mod pace;
 mod plan;
 
 pub(super) use copy::Outcome;
@@ -13,16 +14,19 @@ use crate::api::Fault;
 use crate::event::{Entry, YoungEntry};
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
-use crate::owner::shard::{LaneId, Mode, Shard, ShardLog, append_fault, report_share};
+use crate::owner::shard::{LaneId, MOVERS, Mode, Shard, ShardLog, append_fault, report_share};
 use copy::{Failure, Round};
+use pace::Pace;
 use plimsoll::error::AppendError;
 use plimsoll::{Level, Offset, SegmentView, WriteClass};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a band is left alone after a failure, unless a publish waits for it.
 const RETRY: Duration = Duration::from_secs(1);
+/// Rounds are urgent while unmoved messages keep so many times the limit.
+const URGENT_TIMES: u64 = 2;
 /// Shards take no more messages while unmoved ones keep so many times the limit.
 const BEHIND_TIMES: u64 = 3;
 /// A smaller round does not wait for those of other shards.
@@ -31,6 +35,8 @@ const SMALL_ROUND: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Mover {
     is_running: bool,
+    /// Whether a round must not give way to publishes.
+    is_urgent: Arc<AtomicBool>,
     /// No round begins before so many journal entries are durable: the last one has written some.
     rewritten: u64,
     /// When entries may be written again.
@@ -63,6 +69,10 @@ impl Reclaimer {
         let (all, max) = (shard.shared.young_bytes.load(Ordering::Relaxed), shard.shared.young_max);
         shard.unmoved.is_behind =
             files.len() > 2 && all > BEHIND_TIMES * max || index_shares(shard) >= 2;
+        let is_urgent = all > URGENT_TIMES * max
+            || must_move_all(shard)
+            || shard.unmoved.bands.values().any(|band| band.is_wanted);
+        self.mover.is_urgent.store(is_urgent, Ordering::Relaxed);
         if shard.unmoved.level < Level::Reserve {
             self.mover.events_spent = shard.journal.event_bytes();
         }
@@ -91,13 +101,17 @@ impl Reclaimer {
             let _ = sender.send(Ok(()));
         }
         let movers = (round.bytes() > SMALL_ROUND).then(|| Arc::clone(&shard.shared.movers));
-        let work = shard.block(move || round.run());
+        let is_urgent = Arc::clone(&self.mover.is_urgent);
+        let pace = Pace::new(Arc::clone(&is_urgent), shard.time.clone());
+        let work = shard.block(move || round.run(pace));
         shard.spawn(async move {
             if !matches!(receiver.await, Ok(Ok(()))) {
                 return Done::Moved(Box::default());
             }
+            // A round that gives way runs alone.
+            let turns = if is_urgent.load(Ordering::Relaxed) { 1 } else { MOVERS };
             let _turn = match movers {
-                Some(movers) => movers.acquire_owned().await.ok(),
+                Some(movers) => movers.acquire_many_owned(turns.into()).await.ok(),
                 None => None,
             };
             Done::Moved(Box::new(work.await.unwrap_or_default()))
@@ -159,6 +173,11 @@ impl Reclaimer {
         self.mover.rewritten = shard.journal.pushed();
         self.mover.rewrite_at = Duration::ZERO;
     }
+}
+
+/// Whether disk or memory is short, or the broker is stopping.
+fn must_move_all(shard: &mut Shard<impl Sink>) -> bool {
+    shard.unmoved.level > Level::Ok || shard.stopping.is_some() || index_shares(shard) > 0
 }
 
 /// How many times the index of unmoved messages may take its part of the memory, now or at a start.

@@ -48,10 +48,7 @@ impl Reclaimer {
         }
         let is_pressed = shard.unmoved.level > Level::Ok;
         let before = files.get(1).map(|file| file.base).filter(|_| too_many || is_pressed);
-        let (all, wall) = (
-            is_pressed || shard.stopping.is_some() || super::index_shares(shard) > 0,
-            shard.time.wall_ms(),
-        );
+        let (all, wall) = (super::must_move_all(shard), shard.time.wall_ms());
         if !all && before.is_none() && shard.unmoved.quiet.contains(&wall) {
             return None;
         }
