@@ -170,7 +170,7 @@ fn unknown_fields_and_sections_are_refused_by_name() {
         assert!(names.iter().all(|name| said.contains(name)), "{text}: {said}");
     }
     let json = serde_json::from_str::<Limits>(r#"{"memory": {"soft": "101%"}}"#).unwrap_err();
-    assert!(json.to_string().starts_with("limits.memory.soft: \"101%\" is more"), "{json}");
+    assert!(json.to_string().starts_with("limits.memory.soft: \"101%\" is too large"), "{json}");
 }
 
 #[test]

@@ -287,7 +287,7 @@ fn what_cannot_join_is_told_why() {
     serve("--cluster 0.0.0.0:0 --secret-file x").exits(2).says(&["cluster.address"]);
     serve("--listen 127.0.0.1:0 --cluster 127.0.0.1:0 --secret-file /dev/null")
         .exits(2)
-        .says(&["needs 32"]);
+        .says(&["needs at least 32"]);
     // Its data is as it was.
     ask(&Running::new("--listen 127.0.0.1:0", &nodes.home(2), &[]).urls[0], "GET /queue/jobs", "")
         .has(200);

@@ -26,7 +26,11 @@ fn wrong_settings_are_named_with_file_and_field_and_nothing_is_done() {
             "limits.disk.hard.share",
             "less than limits.disk.soft.share",
         ),
-        ("[limits.disk]\nsoft = { share = \"101%\" }\n", "limits.disk.soft.share", "at most 100%"),
+        (
+            "[limits.disk]\nsoft = { share = \"101%\" }\n",
+            "limits.disk.soft.share",
+            "the maximum is 100%",
+        ),
         ("[limits.disk]\nsoft = { floor = \"4G\" }\n", "limits.disk.soft.floor", "GiB"),
         ("[limits.slow]\nmax_delay = 50\n", "limits.slow.max_delay", "such as \"50ms\""),
         ("[limits.retry]\nmax = \"1ms\"\n", "limits.retry.max", "at least limits.retry.first"),
