@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The longest time that a commit waits for them.
-const MAX: Duration = Duration::from_millis(2);
+/// The longest time that a commit waits for them. Writers of large batches need several milliseconds to come back.
+const MAX: Duration = Duration::from_millis(8);
 
 /// Commits that do not wait after one that waited in vain, at most.
 const PAUSE_MAX: u32 = 64;
@@ -120,6 +120,16 @@ mod tests {
         assert!(gather.waits(SYNC, || micros(80)).is_some());
         gather.came_back(SYNC, || micros(90));
         assert_eq!(gather.waits(SYNC, || micros(90)), None, "the last one leads");
+    }
+
+    #[test]
+    fn waits_for_writers_of_large_batches_on_a_slow_disk() {
+        let sync = micros(5_000);
+        let mut gather = of_writers(sync, micros(1_500));
+        for back_at in [1_000, 1_500, 3_000] {
+            gather.came_back(sync, || micros(back_at));
+            assert!(gather.waits(sync, || micros(back_at)).is_some(), "after {back_at} µs");
+        }
     }
 
     #[test]

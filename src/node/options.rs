@@ -35,7 +35,7 @@ pub struct NodeOptions {
     /// and at most a 32nd of the memory limit.
     /// At most 4 MiB of one log, and about its last minute; with 0 all is read from files.
     pub recent_max: usize,
-    /// Let a commit wait a little, 2 ms at most, for writers that the one before released, where they usually come back sooner
+    /// Let a commit wait a little, 8 ms at most, for writers that the one before released, where they usually come back sooner
     /// than a sync takes; true by default. For appends that block and for `publish_async`: tickets are committed as they come.
     pub gather: bool,
     /// Make the data directory if it is missing.
