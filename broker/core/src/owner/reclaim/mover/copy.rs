@@ -165,7 +165,7 @@ impl Round {
                 Ok(record) => read.records.push(record),
                 Err(error) => read.error = Some(error),
             }
-            pace.after_read(item.bytes(), || self.shard.tail());
+            pace.after_read(item.bytes());
         }
         reads
     }

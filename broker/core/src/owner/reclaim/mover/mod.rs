@@ -16,11 +16,11 @@ use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{LaneId, MOVERS, Mode, Shard, ShardLog, append_fault, report_share};
 use copy::{Failure, Round};
-use pace::Pace;
+use pace::{Demand, Pace};
 use plimsoll::error::AppendError;
 use plimsoll::{Level, Offset, SegmentView, WriteClass};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a band is left alone after a failure, unless a publish waits for it.
@@ -35,8 +35,9 @@ const SMALL_ROUND: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Mover {
     is_running: bool,
-    /// Whether a round must not give way to publishes.
-    is_urgent: Arc<AtomicBool>,
+    demand: Arc<Demand>,
+    /// The end of the shard's log when `demand` last heard of a write.
+    log_end: u64,
     /// No round begins before so many journal entries are durable: the last one has written some.
     rewritten: u64,
     /// When entries may be written again.
@@ -48,6 +49,14 @@ pub(super) struct Mover {
 }
 
 impl Mover {
+    /// Tells a running round if the shard has written since the last call.
+    fn note_writes(&mut self, shard: &Shard<impl Sink>) {
+        let end = shard.journal.next().0;
+        if self.is_running && std::mem::replace(&mut self.log_end, end) != end {
+            self.demand.note_write(&shard.time);
+        }
+    }
+
     fn is_unpaid(&self, before: plimsoll::Offset) -> bool {
         self.unpaid.is_some_and(|(end, _)| before <= end)
     }
@@ -56,6 +65,7 @@ impl Mover {
 impl Reclaimer {
     /// Begins a round if one is due.
     pub(crate) fn move_messages(&mut self, shard: &mut Shard<impl Sink>) {
+        self.mover.note_writes(shard);
         if !std::mem::take(&mut shard.unmoved.must_look) || shard.mode != Mode::Running {
             return;
         }
@@ -72,7 +82,7 @@ impl Reclaimer {
         let is_urgent = all > URGENT_TIMES * max
             || must_move_all(shard)
             || shard.unmoved.bands.values().any(|band| band.is_wanted);
-        self.mover.is_urgent.store(is_urgent, Ordering::Relaxed);
+        self.mover.demand.set_urgent(is_urgent);
         if shard.unmoved.level < Level::Reserve {
             self.mover.events_spent = shard.journal.event_bytes();
         }
@@ -93,6 +103,7 @@ impl Reclaimer {
 
     fn run_round(&mut self, shard: &mut Shard<impl Sink>, round: Round) {
         self.mover.is_running = true;
+        self.mover.note_writes(shard);
         let (sender, receiver) = tokio::sync::oneshot::channel();
         // A crash must not take back the ack of a message that is only a stub.
         if round.has_stubs() && !planted!("stub_before_ack") {
@@ -101,15 +112,15 @@ impl Reclaimer {
             let _ = sender.send(Ok(()));
         }
         let movers = (round.bytes() > SMALL_ROUND).then(|| Arc::clone(&shard.shared.movers));
-        let is_urgent = Arc::clone(&self.mover.is_urgent);
-        let pace = Pace::new(Arc::clone(&is_urgent), shard.time.clone());
+        let demand = Arc::clone(&self.mover.demand);
+        let pace = Pace::new(Arc::clone(&demand), shard.time.clone());
         let work = shard.block(move || round.run(pace));
         shard.spawn(async move {
             if !matches!(receiver.await, Ok(Ok(()))) {
                 return Done::Moved(Box::default());
             }
             // A round that gives way runs alone.
-            let turns = if is_urgent.load(Ordering::Relaxed) { 1 } else { MOVERS };
+            let turns = if demand.is_urgent() { 1 } else { MOVERS };
             let _turn = match movers {
                 Some(movers) => movers.acquire_many_owned(turns.into()).await.ok(),
                 None => None,

@@ -4,40 +4,59 @@
 //! before it: 64 ms for a round of 8 MiB. So a round that is not urgent takes small steps.
 
 use crate::boot::Time;
-use plimsoll::Offset;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The bytes of one step. Smaller writes would cost more requests, and have zeros written ahead of them.
 const STEP: u64 = 256 << 10;
 /// The pause after each step of reading. Smaller reads would not help, because the kernel reads ahead as fast as it is asked.
 const PAUSE: Duration = Duration::from_millis(6);
-/// A shard is at rest when its log has not grown during so many pauses. Fewer would mistake a stalled commit for rest.
-const PAUSES_TO_REST: u32 = 8;
+/// A shard is at rest when it has written nothing for so long. A shorter time would mistake a stalled commit for rest.
+const REST_MS: u64 = 48;
 /// So many logs are synced at a time. More would keep the committers from publishes.
 const SYNCS_AT_ONCE: usize = 8;
 
+/// What a shard's owner tells its rounds, also while one runs.
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    /// Whether a round must not give way to publishes.
+    is_urgent: AtomicBool,
+    /// The boot time from which the shard is at rest, unless it writes again.
+    rests_at_ms: AtomicU64,
+}
+
+impl Demand {
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_urgent(&self, is_urgent: bool) {
+        self.is_urgent.store(is_urgent, Ordering::Relaxed);
+    }
+
+    /// Notes that the shard writes to its log.
+    pub(super) fn note_write(&self, time: &Time) {
+        self.rests_at_ms.store(time.boot_ms() + REST_MS, Ordering::Relaxed);
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// The shard's owner may set this while the round runs.
-    is_urgent: Arc<AtomicBool>,
+    demand: Arc<Demand>,
     time: Time,
     /// Bytes that were read in this step.
     read: u64,
-    /// The last tail of the shard's log, and how many pauses were made since it was first seen.
-    tail: Offset,
-    pauses: u32,
 }
 
 impl Pace {
-    pub(super) const fn new(is_urgent: Arc<AtomicBool>, time: Time) -> Self {
-        Self { is_urgent, time, read: 0, tail: Offset(0), pauses: 0 }
+    pub(super) const fn new(demand: Arc<Demand>, time: Time) -> Self {
+        Self { demand, time, read: 0 }
     }
 
     /// The most bytes that are to be on their way to the disk at a time.
     pub(super) fn write_max(&self) -> u64 {
-        if self.is_urgent.load(Ordering::Relaxed) { u64::MAX } else { STEP }
+        if self.demand.is_urgent() { u64::MAX } else { STEP }
     }
 
     /// How many of the next logs, which get so many bytes each, are written together. At least one.
@@ -51,18 +70,13 @@ impl Pace {
     }
 
     /// Counts bytes that were read. Pauses at the end of a step, unless the shard is at rest.
-    pub(super) fn after_read(&mut self, bytes: u64, tail: impl FnOnce() -> Offset) {
+    pub(super) fn after_read(&mut self, bytes: u64) {
         self.read += bytes;
         if self.read < self.write_max() {
             return;
         }
         self.read = 0;
-        let tail = tail();
-        if std::mem::replace(&mut self.tail, tail) != tail {
-            self.pauses = 0;
-        }
-        if self.pauses < PAUSES_TO_REST {
-            self.pauses += 1;
+        if self.time.boot_ms() < self.demand.rests_at_ms.load(Ordering::Relaxed) {
             self.time.sleep(PAUSE);
         }
     }
@@ -74,23 +88,34 @@ mod tests {
     use plimsoll::clock::ManualClock;
 
     fn pace(is_urgent: bool) -> Pace {
-        Pace::new(Arc::new(is_urgent.into()), Time::in_boot(Arc::new(ManualClock::new(0)), 1))
+        let pace = Pace::new(Arc::default(), Time::in_boot(Arc::new(ManualClock::new(0)), 1));
+        pace.demand.set_urgent(is_urgent);
+        pace
     }
 
-    /// How long it pauses while it reads 4 MiB, and the log's tail grows by so much with each 64 KiB.
-    fn paused(pace: &mut Pace, growth: u64) -> Duration {
+    /// How long it pauses while it reads 4 MiB. The shard writes before each of the first `busy` reads of 64 KiB.
+    fn paused(pace: &mut Pace, busy: u32) -> Duration {
         let start = pace.time.elapsed();
-        (0..64).for_each(|nth| pace.after_read(64 << 10, || Offset(nth * growth)));
+        for nth in 0..64 {
+            if nth < busy {
+                pace.demand.note_write(&pace.time);
+            }
+            pace.after_read(64 << 10);
+        }
         pace.time.elapsed() - start
     }
 
     #[test]
-    fn reading_pauses_until_the_shard_is_at_rest_or_the_round_is_urgent() {
-        assert_eq!(paused(&mut pace(false), 0), PAUSES_TO_REST * PAUSE);
-        let mut pace = pace(false);
-        assert_eq!(paused(&mut pace, 1), 16 * PAUSE);
-        pace.is_urgent.store(true, Ordering::Relaxed);
-        assert_eq!(paused(&mut pace, 1), Duration::ZERO);
+    fn reading_pauses_while_the_shard_writes_unless_the_round_is_urgent() {
+        assert_eq!(paused(&mut pace(false), 64), 16 * PAUSE);
+        assert_eq!(paused(&mut pace(true), 64), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_shard_that_has_come_to_rest_delays_no_further_round() {
+        let mut first = pace(false);
+        assert_eq!(paused(&mut first, 1), Duration::from_millis(REST_MS));
+        assert_eq!(paused(&mut Pace::new(first.demand, first.time), 0), Duration::ZERO);
     }
 
     #[test]
