@@ -38,7 +38,7 @@ pub(crate) struct Top {
     /// Print one view and end, for scripts
     #[arg(long)]
     once: bool,
-    /// The order of the queues
+    /// The order of the queues; `size` also adds the column ON DISK
     #[arg(long, default_value = "trouble", value_parser = ORDERS)]
     sort: String,
     /// Only queues whose names have this text, in any case

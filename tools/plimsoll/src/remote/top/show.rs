@@ -102,7 +102,7 @@ fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
 }
 
 /// The table of queues in at most `width` columns. Numbers give way to the state, and then names do.
-fn table(queues: &[Value], width: usize) -> Vec<String> {
+fn table(queues: &[Value], width: usize, shows_size: bool) -> Vec<String> {
     let numbers = ["READY", "OLDEST", "IN FLIGHT", "DEAD", "CONSUMERS", "IN/S", "ACK/S"];
     let mut name_max = if width == usize::MAX { 2 * NAME_MAX } else { NAME_MAX };
     let mut shown = numbers.len();
@@ -112,6 +112,13 @@ fn table(queues: &[Value], width: usize) -> Vec<String> {
         columns.push(("STATE", Lean::Left));
         let mut rows: Vec<_> = queues.iter().map(|queue| row(queue, name_max)).collect();
         rows.iter_mut().for_each(|row| drop(row.drain(1 + shown..=numbers.len())));
+        // Last, so that scripts find the other columns where they always are.
+        if shows_size {
+            columns.push(("ON DISK", Lean::Right));
+            for (row, queue) in rows.iter_mut().zip(queues) {
+                row.push(Cell::new(bytes(&queue["figures"]["bytes_on_disk"])));
+            }
+        }
         let lines = table::lines(&columns, &rows);
         match lines.iter().any(|line| console::measure_text_width(line) > width) {
             true if shown > 1 => shown -= 1,
@@ -128,7 +135,7 @@ pub(super) fn lines(look: &Value, height: usize, width: usize) -> Vec<String> {
     lines.extend((!lines.is_empty()).then(String::new));
     let queues = all(&look["queues"]);
     let queues = &queues[..queues.len().min(height.saturating_sub(lines.len() + 2))];
-    lines.extend(table(queues, width));
+    lines.extend(table(queues, width, look["sort"] == "size"));
     let total = count(look["total"].as_u64().unwrap_or(0), "queue");
     lines.push(format!("{} of {total}, by {}", queues.len(), text(&look["sort"])));
     lines
@@ -172,6 +179,18 @@ mod tests {
             let frame = frame(&look, Some((24, width)), None);
             assert!(frame[2].contains("retrying, no consumer"), "{frame:?}");
         }
+    }
+
+    #[test]
+    fn queues_that_are_sorted_by_size_show_their_sizes() {
+        let queue = json!({ "name": "mail", "figures": { "bytes_on_disk": 300 << 20 } });
+        let shown = |sort, width| {
+            frame(&json!({ "queues": [queue], "sort": sort }), Some((24, width)), None).remove(2)
+        };
+        for width in [50, 120] {
+            assert!(shown("size", width).ends_with("300 MiB"), "{}", shown("size", width));
+        }
+        assert!(!shown("ready", 120).contains("MiB"));
     }
 
     #[test]

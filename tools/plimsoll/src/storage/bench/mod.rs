@@ -71,7 +71,7 @@ Examples:
 pub(crate) struct Bench {
     /// A directory on the disk
     dir: PathBuf,
-    /// About how long to measure; the command always runs at least three rounds
+    /// About how long to measure, from 5 to 3600; the command always runs at least three rounds
     #[arg(
         long,
         value_name = "N",

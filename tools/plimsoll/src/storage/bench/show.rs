@@ -51,12 +51,12 @@ pub(crate) fn report(report: &Report) -> Vec<String> {
             String::new(),
             styled(BOLD, "What this disk allows a broker, with messages of 1 KiB"),
         ]);
-        out.extend(verdict(disk));
+        out.extend(verdict(disk, report.quiet.as_ref()));
     }
     out
 }
 
-fn verdict(disk: Disk) -> Vec<String> {
+fn verdict(disk: Disk, quiet: Option<&Quiet>) -> Vec<String> {
     let mut out = vec![format!(
         "  A write takes {}. The disk sustains {} requests and {} a second.",
         time(disk.write_nanos),
@@ -69,6 +69,11 @@ fn verdict(disk: Disk) -> Vec<String> {
         format!("  {load}: up to about {rate} messages a second, limited by the disk's {cause}.")
     }));
     out.push("  Consumers and a growing backlog add writes. On a fast disk, the processors limit a broker first.".to_owned());
+    // The header says this too, but it has left the screen by now.
+    if quiet.is_some_and(|quiet| !quiet.is_quiet()) {
+        let warning = "  NOT QUIET: the machine was busy, so these rates may be too low. Measure again when it is idle.";
+        out.push(styled(ODD, warning));
+    }
     out
 }
 
@@ -267,13 +272,23 @@ mod tests {
         assert!(bars(&[]).is_empty());
     }
 
+    const VOLUME: Disk = Disk {
+        write_nanos: 1_250_000,
+        requests_per_second: 3_004.0,
+        bytes_per_second: (125 << 20) as f64,
+    };
+
+    #[test]
+    fn the_verdict_warns_if_the_machine_was_busy() {
+        let warns = |others| {
+            verdict(VOLUME, Some(&Quiet { others, steal: 0.0 })).concat().contains("NOT QUIET")
+        };
+        assert_eq!([0.04, 0.5].map(warns), [false, true]);
+    }
+
     #[test]
     fn the_verdict_names_each_limit_and_its_rate() {
-        let told = verdict(Disk {
-            write_nanos: 1_250_000,
-            requests_per_second: 3_004.0,
-            bytes_per_second: f64::from(125 << 20),
-        });
+        let told = verdict(VOLUME, None);
         assert_eq!(
             told[..5],
             [
