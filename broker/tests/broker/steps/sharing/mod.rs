@@ -1,6 +1,7 @@
 //! Messages in their shard's log: who takes that way, what is written, and what happens when they cannot leave.
 
 mod leases;
+mod pace;
 
 use broker_tests::checks::sharing::{self as checks, Machine, SOON, drain, fill};
 use broker_tests::common::{message, name, publish, receive};

@@ -36,8 +36,8 @@ const SMALL_ROUND: u64 = 1 << 20;
 pub(super) struct Mover {
     is_running: bool,
     demand: Arc<Demand>,
-    /// The end of the shard's log when `demand` last heard of a write.
-    log_end: u64,
+    /// The shard's publishes and events when `demand` last heard of a write.
+    writes: (u64, u64),
     /// No round begins before so many journal entries are durable: the last one has written some.
     rewritten: u64,
     /// When entries may be written again.
@@ -51,8 +51,9 @@ pub(super) struct Mover {
 impl Mover {
     /// Tells a running round if the shard has written since the last call.
     fn note_writes(&mut self, shard: &Shard<impl Sink>) {
-        let end = shard.journal.next().0;
-        if self.is_running && std::mem::replace(&mut self.log_end, end) != end {
+        // Not the end of the log, because each round adds an entry itself.
+        let writes = (shard.stats.shared, shard.journal.event_bytes());
+        if self.is_running && std::mem::replace(&mut self.writes, writes) != writes {
             self.demand.note_write(&shard.time);
         }
     }
