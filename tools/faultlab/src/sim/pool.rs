@@ -123,12 +123,7 @@ pub fn moved_in_the_cache() -> World {
 
 /// The first commit of `a` in its second file was cut off by the power: the file is in the log, with a spare header, and
 /// behind it are records of that generation, though not the first one.
-fn torn_take_of(from: &World) -> World {
-    let life = |world: &mut World| {
-        world.start();
-        world.open("a");
-        world.append("a", &[512; 4]);
-    };
+fn torn_take_of(from: &World, life: fn(&mut World)) -> World {
     let syncs = |ops: &[Op]| {
         let Some(last) = ops.last() else { return false };
         last.kind == OpKind::Sync
@@ -152,18 +147,34 @@ fn torn_take_of(from: &World) -> World {
     unreachable!("seeds run out")
 }
 
-pub fn torn_take() -> World {
-    torn_take_of(&a_small_spare())
+fn roll(world: &mut World) {
+    world.start();
+    world.open("a");
+    world.append("a", &[512; 4]);
 }
 
-/// As [`torn_take`], in a file that was made for it and whose generation is the last.
+/// A nearly empty log takes a tiny file, so the small spare stays in the pool.
+fn torn_take() -> World {
+    torn_take_of(&a_small_spare(), roll)
+}
+
+/// As `torn_take`, in the small spare.
+pub fn torn_take_of_the_spare() -> World {
+    torn_take_of(&a_small_spare(), |world| {
+        world.start();
+        world.open_small("a");
+        world.append("a", &[512; 4]);
+    })
+}
+
+/// As `torn_take`, in a file that was made for it and whose generation is the last.
 pub fn torn_take_of_the_last_generation() -> World {
     let mut world = reusing().with_last_generation(1);
     world.start();
     world.open("a");
     world.append("a", &[1024; 4]);
     world.close();
-    torn_take_of(&world.fork())
+    torn_take_of(&world.fork(), roll)
 }
 
 /// A node that makes files ahead. It keeps none back: the probe that comes with that has crashes enough of its own, and

@@ -5,7 +5,7 @@ use super::aloud::say;
 use super::caught::caught;
 use super::constructed::segment;
 use super::crash::Crash;
-use super::pool::{a_small_spare, moved_in_the_cache, reusing, torn_take};
+use super::pool::{a_small_spare, moved_in_the_cache, reusing, torn_take_of_the_spare};
 use super::random::Random;
 use super::scripts::empty;
 use super::spares::{end_of, record_at, records_in};
@@ -25,7 +25,7 @@ fn spare_with_records_of_its_own() -> (World, PathBuf) {
         world.start();
         world.open("a");
     };
-    let base = torn_take();
+    let base = torn_take_of_the_spare();
     let mut trial = base.fork();
     trial.fs.record(true);
     life(&mut trial);
@@ -80,7 +80,7 @@ fn take_and_die(world: &World, log: &str, lens: &[usize]) {
         let mut world = world.fork();
         world.recover();
         world.work();
-        world.open(log);
+        world.open_small(log);
         assert!(world.append(log, lens));
         assert_eq!(world.pool().stamped_again, 1);
         world.abandon();
