@@ -181,6 +181,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
             every => Duration::from_millis(chance.u64(every / 2..=every * 3 / 2)),
         };
         let until = Instant::now() + pause;
+        let before = (load.standing().0.confirmed, load.left());
         while Instant::now() < until {
             tokio::select! {
                 () = sleep(until.saturating_duration_since(Instant::now())) => {}
@@ -192,7 +193,9 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
             load.publishers_end();
         }
         let mut start = Duration::ZERO;
-        if args.kill_every > 0 {
+        // Each start gives a lease its whole length again. So if only abandoned leases are left, further kills would keep them for ever.
+        let has_advanced = before != (load.standing().0.confirmed, load.left());
+        if args.kill_every > 0 && has_advanced {
             start = load.restart(&mut server).await?;
             starts.add(start);
             kills += 1;
