@@ -191,15 +191,20 @@ impl Node {
 
     /// `SIGKILL`, or a power cut that loses what was not synced.
     pub(crate) fn crash(&self, chance: &mut Rng) {
-        self.state().is_running = false;
         if chance.bool() {
+            self.state().is_running = false;
             say!("machine {} is killed", self.machine);
             os::with(|os| os.kill(self.machine));
             self.disk.files.process_death();
         } else {
-            say!("machine {} loses power", self.machine);
-            os::with(|os| os.switch_off(self.machine));
-            self.disk.files.power_cut(&mut Seeded::new(chance.u64(..)));
+            self.lose_power(chance);
         }
+    }
+
+    pub(crate) fn lose_power(&self, chance: &mut Rng) {
+        self.state().is_running = false;
+        say!("machine {} loses power", self.machine);
+        os::with(|os| os.switch_off(self.machine));
+        self.disk.files.power_cut(&mut Seeded::new(chance.u64(..)));
     }
 }

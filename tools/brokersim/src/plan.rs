@@ -6,12 +6,13 @@ use clap::ValueEnum;
 use fastrand::Rng;
 
 /// Scenes that are drawn with other random numbers, so that the seeds which tests name keep their runs.
-const ON_THE_SIDE: [Scene; 5] = [
+const ON_THE_SIDE: [Scene; 6] = [
     Scene::FollowUps,
     Scene::RollingRestart,
     Scene::StartingNode,
     Scene::ActiveConsumer,
     Scene::ShortMemory,
+    Scene::WaitingWorker,
 ];
 
 /// What is left empty is drawn.

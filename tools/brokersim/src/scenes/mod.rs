@@ -12,6 +12,7 @@ mod service;
 pub(crate) mod short_memory;
 mod slow;
 pub(crate) mod storm;
+mod waiting_worker;
 mod witness;
 
 use crate::clients::{Feature, amqp, queues::Queues};
@@ -65,6 +66,8 @@ pub(crate) enum Scene {
     ActiveConsumer,
     /// The whole run has a small memory limit, and jobs fail until it is reached
     ShortMemory,
+    /// The power fails just after a publish for which a worker waits
+    WaitingWorker,
 }
 
 impl Scene {
@@ -103,6 +106,7 @@ impl Scene {
             Self::StartingNode => restarts::starting(cluster, chance).await,
             Self::ActiveConsumer => amqp::order::play(cluster, chance).await,
             Self::ShortMemory => short_memory::play(cluster, chance).await,
+            Self::WaitingWorker => waiting_worker::play(cluster, chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,

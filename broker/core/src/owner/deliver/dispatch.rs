@@ -114,6 +114,7 @@ impl Deliveries {
             && runtime.meta.settings.max_in_flight_per_key == 0
             && !runtime.meta.settings.debounces()
             && !runtime.is_ordered();
+        fast |= runtime.leased_staged.messages > 0 && planted!("staged_delivery_at_once");
         let lease =
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
