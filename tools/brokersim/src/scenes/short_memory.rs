@@ -12,7 +12,8 @@ use serde_json::json;
 pub(crate) const LIMIT: u64 = 32 << 20;
 /// What a third of the limit holds, by the manual.
 const RETRIES_MAX: usize = 35_000;
-const QUEUES: [&str; 3] = ["failing:a", "failing:b", "failing:c"];
+/// Queues with a common prefix would share a shard, and so a leader that knows all their retries.
+const QUEUES: [&str; 3] = ["mail", "exports", "images"];
 const HEALTHY: &str = "healthy";
 
 /// Until the queue delivers no more. Says how many have failed.
@@ -41,6 +42,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             until("a backlog is published", 60, publish).await;
         }
         failed += fail(queue).await;
+        say!("{failed} jobs have failed");
         node.crash(chance);
         until("a healthy queue delivers", 60, async || {
             receive(&mut client(BALANCER), HEALTHY, 1, 1_000)
