@@ -41,7 +41,7 @@ pub(crate) struct Top {
     /// The order of the queues; `size` also adds the column ON DISK
     #[arg(long, default_value = "trouble", value_parser = ORDERS)]
     sort: String,
-    /// Only queues whose names have this text, in any case
+    /// List only queues whose names contain this text, in any case. Alerts are shown for all queues
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// How many queues to show at most, 1 to 1000. A terminal shows as many of them as fit

@@ -67,12 +67,13 @@ fn gauges(node: &Value) -> Vec<String> {
     disks.chain(memory).collect()
 }
 
-fn attention(items: &[Value]) -> Vec<String> {
-    let shown = items.iter().take(ATTENTION_MAX).map(|item| {
+/// At most `max` items, and a line that counts the others.
+fn attention(items: &[Value], max: usize) -> Vec<String> {
+    let shown = items.iter().take(max).map(|item| {
         let queue = item["queue"].as_str().map(|name| format!("{}: ", printable(name)));
         format!("{}       {}{}", styled(BAD, "!"), queue.unwrap_or_default(), text(&item["detail"]))
     });
-    let more = items.len().checked_sub(ATTENTION_MAX).filter(|more| *more > 0);
+    let more = items.len().checked_sub(max).filter(|more| *more > 0);
     shown.chain(more.map(|more| format!("        and {more} more"))).collect()
 }
 
@@ -131,7 +132,9 @@ fn table(queues: &[Value], width: usize, shows_size: bool) -> Vec<String> {
 /// The view in at most `height` lines, as far as leaving out queues can do that.
 pub(super) fn lines(look: &Value, height: usize, width: usize) -> Vec<String> {
     let mut lines = gauges(&look["node"]);
-    lines.extend(attention(all(&look["attention"])));
+    // Alerts leave half of the free lines to the queues. The other lines are a gap, two for the table, and the count of alerts.
+    let alerts_max = (height.saturating_sub(lines.len() + 4) / 2).clamp(1, ATTENTION_MAX);
+    lines.extend(attention(all(&look["attention"]), alerts_max));
     lines.extend((!lines.is_empty()).then(String::new));
     let queues = all(&look["queues"]);
     let queues = &queues[..queues.len().min(height.saturating_sub(lines.len() + 2))];
@@ -179,6 +182,14 @@ mod tests {
             let frame = frame(&look, Some((24, width)), None);
             assert!(frame[2].contains("retrying, no consumer"), "{frame:?}");
         }
+    }
+
+    #[test]
+    fn alerts_leave_room_for_queues_in_a_short_terminal() {
+        let alerts = vec![json!({ "detail": "failed" }); 9];
+        let look = json!({ "attention": alerts, "queues": vec![json!({}); 9], "total": 9 });
+        let frame = frame(&look, Some((10, 80)), None);
+        assert!(frame[3].ends_with("and 7 more") && frame[8].starts_with("2 of 9"), "{frame:?}");
     }
 
     #[test]
