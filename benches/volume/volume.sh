@@ -100,7 +100,7 @@ chmod 1777 "$work/mount"
 
 code=0
 measured=$("${urgent[@]}" "$work/check" "$work/mount/check") || code=$?
-((code != 1)) || quit $FAR_OFF "the model should have $limits, but has $measured. Is the machine busy?"
+((code != 1)) || quit $FAR_OFF "the model should have $limits, but has $measured. Either the machine is busy, or it is too slow for these limits."
 ((code == 0)) || exit "$code"
 # The benchmarks read this, and so call the model a model.
 printf '%s\n' "$limits" "$measured" >"$work/mount/volume-model"

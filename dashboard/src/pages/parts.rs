@@ -133,7 +133,7 @@ pub(super) fn reasons(items: &[WaitsResponse]) -> Markup {
 /// A reason, and what may end it.
 pub(super) fn with_outlook(said: &Markup, reason: &str, ends_in_ms: Option<u64>) -> Markup {
     html! {
-        div { (said) @if let Some(ms) = ends_in_ms { " " span.quiet { "This may end in " (duration(ms)) "." } } }
+        div { (said) @if let Some(ms) = ends_in_ms { " " span.quiet { "The wait may end in " (duration(ms)) "." } } }
         @if reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
     }
 }

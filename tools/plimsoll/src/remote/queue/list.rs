@@ -262,7 +262,8 @@ fn reasons(of: &Explained) -> impl Iterator<Item = String> {
 }
 
 fn reason(who: &str, waits: &Waits) -> String {
-    let ends = waits.ends_in_ms.map(|ms| format!("; may end in {:.1} s", ms as f64 / 1000.0));
+    let ends =
+        waits.ends_in_ms.map(|ms| format!("; the wait may end in {:.1} s", ms as f64 / 1000.0));
     let who = match waits.reason.as_str() {
         // Here it is the other way round.
         "no_consumer" | "none_waiting" | "busy" | "retrying" | "target" | "group" => {

@@ -68,6 +68,7 @@ fn verdict(disk: Disk, quiet: Option<&Quiet>) -> Vec<String> {
         let rate = thousands(whole(about(rates.lowest())));
         format!("  {load}: up to about {rate} messages a second, limited by the disk's {cause}.")
     }));
+    out.push("  A cloud volume allows short bursts, so the short runs in the tables above can exceed what it sustains.".to_owned());
     out.push("  Consumers and a growing backlog add writes. On a fast disk, the processors limit a broker first.".to_owned());
     // The header says this too, but it has left the screen by now.
     if quiet.is_some_and(|quiet| !quiet.is_quiet()) {
