@@ -309,7 +309,7 @@ class Program:
 
     def transactions(self, who):
         """A rejection is alone in its transaction, because its letter would race with the publishes."""
-        self.both(who, "reopen", "tx_select")
+        self.reopen(who, "tx_select")
         for _ in range(3):
             self.get(who)
             held = sorted(self.sessions[who][0].held)
@@ -321,7 +321,7 @@ class Program:
                 if held:
                     self.both(who, "ack_all")
             self.both(who, "end_transaction", self.pick("tx_commit", "tx_commit", "tx_rollback"))
-        self.both(who, "reopen")
+        self.reopen(who)
 
     def delete(self, who):
         match self.pick("queue", "exchange", "messages"):
@@ -332,9 +332,20 @@ class Program:
             case "messages":
                 self.both(who, "queue_purge", self.name(*QUEUES))
 
+    def hand_over(self, who):
+        """pika cancels a channel's consumers just before it closes the channel. The next active consumer would race with that close."""
+        for queue in sorted(self.sessions[who][0].consumers):
+            if SINGLE in self.flags[queue]["arguments"]:
+                self.both(who, "cancel", queue)
+
+    def reopen(self, who, *mode):
+        self.hand_over(who)
+        self.both(who, "reopen", *mode)
+
     def close(self, who):
         if self.chance(0.6):
-            return self.both(who, "reopen")
+            return self.reopen(who)
+        self.hand_over(who)
         self.lines.append(f"{who} reconnect")
         for session in self.sessions[who]:
             session.connection.close()
@@ -352,7 +363,7 @@ class Program:
         for step in [self.bind] * 5 + self.random.choices(list(weights), list(weights.values()), k=STEPS):
             step(self.pick(0, 0, 1))
         for who in (0, 1):
-            self.both(who, "reopen")
+            self.reopen(who)
         for queue, who in self.owners.items():
             ours, theirs = ([of.get(queue, True) for _ in range(self.counts[queue][0])] for of in self.sessions[who])
             self.case.assertEqual(ours, theirs, f"what {queue} holds in Plimsoll, then in RabbitMQ")
