@@ -87,7 +87,12 @@ impl Writer {
         let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= self.part_max;
         match self.parts.last_mut().filter(fits) {
             Some(part) => part.append(&mut self.item),
-            None => self.parts.push(std::mem::take(&mut self.item)),
+            None => {
+                // A part that grew by doubling would take up to twice its size.
+                let mut part = Vec::with_capacity(self.item.len().max(SMALL_PART));
+                part.append(&mut self.item);
+                self.parts.push(part);
+            }
         }
     }
 }

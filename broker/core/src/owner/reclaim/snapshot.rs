@@ -53,13 +53,15 @@ fn limits(shard: &Shard<impl Sink>) -> (u64, u64) {
 
 /// The snapshot with the most details that the reserve could hold: the disk may fill while it is written. None if it has to wait.
 async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
-    let least = encode(&mut shard.state, shard.funds.needs.now, Detail::Least, u64::MAX).await?;
-    shard.measured(size(&least));
+    // Only its size is kept, so that a large state has one encoding in memory at a time.
+    let least =
+        size(&encode(&mut shard.state, shard.funds.needs.now, Detail::Least, u64::MAX).await?);
+    shard.measured(least);
     shard.state.texts_max = Some(shard.memory.texts_max());
     let mut chosen = None;
     for detail in [Detail::All, Detail::Times] {
         let (_, limit) = limits(shard);
-        let parts = encode(&mut shard.state, size(&least), detail, limit).await;
+        let parts = encode(&mut shard.state, least, detail, limit).await;
         // Another shard may have begun a snapshot meanwhile.
         shard.funds.balance = shard.shared.account.balance();
         chosen = parts.filter(|parts| size(parts) <= limits(shard).1).map(|parts| (parts, detail));
@@ -67,12 +69,13 @@ async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, 
             break;
         }
     }
-    let ((max, _), balance, needs) = (limits(shard), shard.funds.balance, &mut shard.funds.needs);
     let Some((parts, detail)) = chosen else {
-        return balance
-            .fits_smallest(size(&least), shard.journal.log().room())
-            .then_some((least, Detail::Least));
+        let parts = encode(&mut shard.state, least, Detail::Least, u64::MAX).await?;
+        shard.funds.balance = shard.shared.account.balance();
+        let fits = shard.funds.balance.fits_smallest(least, shard.journal.log().room());
+        return fits.then_some((parts, Detail::Least));
     };
+    let ((max, _), balance, needs) = (limits(shard), shard.funds.balance, &mut shard.funds.needs);
     if !balance.is_disk_full() {
         // Half as much again, since the state may grow while the reserve does.
         needs.details = size(&parts).saturating_sub(needs.later + balance.file_size()) / 2 * 3;
