@@ -17,8 +17,7 @@ mod resolved;
 pub mod sim;
 
 pub use crate::error::is_no_space;
-pub(crate) use os::trim_allocator;
-pub use os::{OsFileSystem, allocator_bytes, fit_allocator};
+pub use os::{OsFileSystem, allocator_bytes, fit_allocator, trim_allocator};
 pub(crate) use pins::{is_pin, widen};
 pub use probe::reserves;
 pub(crate) use resolved::Resolved;

@@ -13,8 +13,7 @@ mod names;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
 
-pub(crate) use allocator::trim_allocator;
-pub use allocator::{allocator_bytes, fit_allocator};
+pub use allocator::{allocator_bytes, fit_allocator, trim_allocator};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use linux as backend;

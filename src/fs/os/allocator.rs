@@ -1,7 +1,8 @@
 //! The C library's allocator. glibc keeps freed memory, which then counts as used. musl returns it by itself.
 
 /// Returns free pages to the system. It walks the allocator's free lists.
-pub(crate) fn trim_allocator() {
+#[doc(hidden)]
+pub fn trim_allocator() {
     #[cfg(target_env = "gnu")]
     // SAFETY: it has no precondition, and touches only free memory.
     unsafe {

@@ -557,6 +557,8 @@ pub(super) async fn start(
         let loaded = loaded.map_err(|error| data(format!("shard {layout}: {error}")))?;
         shards.push((shared, layout, listed, loaded));
     }
+    // The owners run on other threads, which cannot reuse the memory that the loads have freed.
+    plimsoll::fs::trim_allocator();
     step!("start_owners");
     owner::expect_again(shards.iter_mut().map(|shard| &mut shard.3));
     for (shared, layout, listed, loaded) in shards {

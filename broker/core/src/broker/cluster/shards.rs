@@ -122,8 +122,13 @@ fn load(
     }
     let arrivals = Arrivals::load(&files.store, layout.shard).map_err(|why| why.to_string())?;
     let listed = queues.into_iter().map(|queue| (queue, None)).collect();
+    let memory = Arc::clone(&files.memory);
     let mut loaded = owner::load(&shared.time, layout, listed, &present, files)
         .map_err(|why| why.to_string())?;
+    // As at a start, but only if memory is short: other shards wait for the allocator meanwhile.
+    if memory.balance().free() < memory.limit() / 2 {
+        plimsoll::fs::trim_allocator();
+    }
     owner::expect_again([&mut loaded].into_iter());
     Ok((loaded, arrivals))
 }
