@@ -167,8 +167,15 @@ class FullDisk(Case):
         pump(first, lambda: len(held) == 2)
         rank(second, "jobs", [0, 9, 10])
         filler, is_full = self.fill_disk()
-        got = consume(second, "jobs")
         first.connection._impl._transport._sock.shutdown(socket.SHUT_RDWR)
+
+        def has_dropped():
+            counts = self.broker.ask("GET", "queue/jobs")["messages"]
+            return is_full() and (counts["ready"], counts["in_flight"]) == (3, 0)
+
+        # A consumer that is there already may take all five: the length counts only what consumers leave.
+        pump(second, has_dropped)
+        got = consume(second, "jobs")
         pump(second, lambda: is_full() and got == [b"10", b"9", b"0"])
         second.basic_ack(0, multiple=True)
         second.close()
