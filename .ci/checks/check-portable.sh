@@ -24,6 +24,7 @@ readonly NOT_ON_EXFAT=(
 readonly READ_PROC=(
     cases_node::case_H1_restarts_open_no_more_files_and_make_no_more_segments
     cases_node::files_that_logs_have_in_reserve_are_among_those_that_may_stay_open
+    embedding::readers::a_reader_of_the_directory_keeps_no_file_open_at_the_end
     fs_contract::os_only::fs_no_descriptor_is_left_to_a_child
     inspect::segment::hostile_bytes_cost_linear_time
     pressure::memory::tests::this_machine_agrees_with_a_second_opinion

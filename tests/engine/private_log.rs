@@ -1,6 +1,7 @@
 //! A log without a shared node: the same engine, with a pool of its own.
 
 use plimsoll::error::OpenError;
+use plimsoll::fs::{OsFileSystem, reserves};
 use plimsoll::{NewRecord, NodeOptions, Offset, PrivateLog, WriteClass};
 
 fn options() -> NodeOptions {
@@ -26,7 +27,10 @@ fn a_private_log_reuses_its_files_and_reserves_little() {
     }
     let stats = log.node().stats().pools.remove(0);
     assert!(stats.given_up > 0 && stats.taken_reused > 0, "{stats:?}");
-    assert_eq!(stats.kept_back_bytes + stats.kept_back_missing, 1 << 20);
+    // The portable backend cannot allocate space ahead, so it keeps no reserve.
+    let probe = tempfile::tempdir().unwrap();
+    let reserve = if reserves(&OsFileSystem, probe.path()).unwrap() { 1 << 20 } else { 0 };
+    assert_eq!(stats.kept_back_bytes + stats.kept_back_missing, reserve);
     log.close().unwrap();
     let log = PrivateLog::open(dir.path(), options()).unwrap();
     assert_eq!(log.durable(), Offset(19 * 50));
