@@ -1,7 +1,8 @@
 //! The space that running jobs may publish into while level hard refuses new work, and how tenants share it.
 //!
-//! Of the space between the levels hard and reserve, any job may use the first half. The third quarter is for tenants whose backlog has
-//! hardly grown, so that a job which enqueues without end stops no other tenant. Dead letters and replication keep the last quarter.
+//! Of the space between the levels hard and reserve, any job may use the first half. A tenant may use the third quarter while its backlog
+//! has grown by less than what is left of that quarter. So a job that enqueues without end always leaves room for other tenants. Dead
+//! letters and replication keep the last quarter.
 
 use crate::task::lock;
 use plimsoll::{Level, Node, WriteClass};
@@ -9,22 +10,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// A backlog has hardly grown until it has gained this part of the space between the levels.
-const GROWTH_PART: u64 = 64;
-
 /// How many more bytes of follow-ups a disk takes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct JobRoom {
     for_all: u64,
-    /// For tenants whose backlog has grown by less than `growth_max`.
+    /// For tenants whose backlog has grown by less than this.
     for_steady: u64,
-    growth_max: u64,
     /// New work is refused.
     pub(crate) is_hard: bool,
 }
 
 impl JobRoom {
-    pub(crate) const NONE: Self = Self { for_all: 0, for_steady: 0, growth_max: 0, is_hard: true };
+    pub(crate) const NONE: Self = Self { for_all: 0, for_steady: 0, is_hard: true };
 
     /// None at level reserve.
     pub(crate) fn on(node: &Node) -> Option<Self> {
@@ -40,25 +37,20 @@ impl JobRoom {
         Self {
             for_all: left.saturating_sub(gap / 2),
             for_steady: left.saturating_sub(gap / 4),
-            growth_max: gap / GROWTH_PART,
             is_hard: false,
         }
     }
 
-    /// The class in which results of so many bytes are written.
+    /// The class in which results of so many bytes are written. It does not depend on `is_hard`: a replica refuses publishes up to a
+    /// second before it tells its level, and a handover in that second would lose the results that wait.
     pub(crate) const fn class_of_results(self, bytes: u64) -> WriteClass {
-        if self.is_hard && bytes <= self.for_all {
-            WriteClass::Replicate
-        } else {
-            WriteClass::Publish
-        }
+        if bytes <= self.for_all { WriteClass::Replicate } else { WriteClass::Publish }
     }
 
     pub(crate) fn least(self, other: Self) -> Self {
         Self {
             for_all: self.for_all.min(other.for_all),
             for_steady: self.for_steady.min(other.for_steady),
-            growth_max: self.growth_max.min(other.growth_max),
             is_hard: self.is_hard || other.is_hard,
         }
     }
@@ -72,7 +64,7 @@ impl JobRoom {
     pub(crate) fn fits(self, grown: u64, sizes: impl Iterator<Item = u64>) -> usize {
         let mut sum = 0;
         let fits = |size: &u64| {
-            let is_steady = grown + sum < self.growth_max;
+            let is_steady = grown + sum < self.for_steady.saturating_sub(sum);
             sum += size;
             sum <= if is_steady { self.for_steady } else { self.for_all }
         };
@@ -155,14 +147,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_job_gets_half_and_a_steady_tenant_three_quarters() {
-        // 6,400 bytes lie between the levels, so a backlog may grow by 100.
+    fn any_job_gets_half_and_each_tenant_leaves_as_much_as_it_has_taken() {
+        // 6,400 bytes lie between the levels. The third quarter begins at 4,200 free bytes, and has 1,600.
         let fits = |free, grown, size| {
             JobRoom::between(free, 7_400, 1_000).fits(grown, std::iter::repeat(size))
         };
-        assert_eq!([fits(7_400, 9_999, 10), fits(4_200, 100, 10)], [320, 0]);
-        assert_eq!([fits(4_200, 0, 10), fits(4_200, 70, 10), fits(4_200, 0, 900)], [10, 3, 1]);
-        assert_eq!([fits(2_620, 0, 10), fits(2_600, 0, 10), fits(0, 0, 10)], [2, 0, 0]);
+        assert_eq!([fits(7_400, 9_999, 10), fits(4_200, 1_600, 10)], [320, 0]);
+        assert_eq!([fits(4_200, 0, 10), fits(4_200, 1_000, 10), fits(4_200, 0, 900)], [80, 30, 1]);
+        assert_eq!([fits(2_620, 0, 10), fits(2_600, 0, 10), fits(0, 0, 10)], [1, 0, 0]);
+    }
+
+    #[test]
+    fn results_are_written_before_a_replica_has_told_that_it_is_at_level_hard() {
+        let class = |free| JobRoom::between(free, 7_400, 1_000).class_of_results(10);
+        assert_eq!([class(7_401), class(4_200)], [WriteClass::Replicate, WriteClass::Publish]);
     }
 
     #[test]

@@ -33,7 +33,7 @@ fn fill(run: &mut Run, queues: &[String], headers: &str) {
 pub fn chains(seed: u64) -> Result<(), String> {
     check_with(seed, Scale::SMALL, |run| {
         let queues = Vec::from_iter((0..20).map(|nth| format!("jobs-{nth}")));
-        for queue in queues.iter().map(String::as_str).chain(["endless"]) {
+        for queue in queues.iter().map(String::as_str).chain(["endless", "later"]) {
             run.declare(queue, json!({ "result_retention_ms": HOUR_MS }));
         }
         publish(run, "endless", "").has(201);
@@ -58,6 +58,13 @@ pub fn chains(seed: u64) -> Result<(), String> {
         fill(run, &["endless".to_owned()], &endless);
         let explained = run.must("GET /queue/endless/explain", Value::Null);
         assert!(explained.text().contains("waits for room to publish; purge"), "{explained:?}");
+        // The next steps of a tenant often wait a while in another queue.
+        let job = run.receive(&queues[6], 1);
+        for _ in 0..15 {
+            let receipt = shown(&queues[6], &job[0]);
+            until_long("a step in another queue", || publish(run, "later", &receipt).status == 201);
+        }
+        run.settle(&queues[6], "ack", &job, json!({}));
         for _ in 0..2 {
             let ended = Vec::from_iter((0..40).map(|_| step(run, &queues[5])));
             for headers in ["", "Job-Receipt: invented\r\n", &ended[0]] {
