@@ -58,7 +58,12 @@ pub enum BadEntries {
 /// [`DedupIndex::carry`](super::DedupIndex::carry) gave them.
 #[must_use]
 pub fn encode(at: &Stamp, marks: &[CarriedEntry]) -> Vec<Vec<u8>> {
-    marks.chunks(ENTRIES_MAX).map(|marks| encode_one(at, marks)).collect()
+    records(at, marks).collect()
+}
+
+/// The same one by one.
+pub(crate) fn records(at: &Stamp, marks: &[CarriedEntry]) -> impl Iterator<Item = Vec<u8>> {
+    marks.chunks(ENTRIES_MAX).map(|marks| encode_one(at, marks))
 }
 
 fn encode_one(at: &Stamp, marks: &[CarriedEntry]) -> Vec<u8> {

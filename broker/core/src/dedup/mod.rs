@@ -19,8 +19,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use carry::ENTRY_LEN;
 pub use carry::{BadEntries, CarriedEntries, CarriedEntry, RECORD_MAX, VERSION, decode, encode};
+pub(crate) use carry::{ENTRY_LEN, records};
 pub use digest::Digests;
 pub use store::ENTRY_BYTES;
 
@@ -304,11 +304,20 @@ impl DedupIndex {
     /// to be written there, see [`encode`], before the log is freed up to there.
     #[must_use]
     pub fn carry(&self, queue: QueueId, band: Band, before: Offset, now: u64) -> Vec<CarriedEntry> {
+        self.uncarried(queue, band, before, now).collect()
+    }
+
+    /// The same one by one.
+    pub(crate) fn uncarried(
+        &self,
+        queue: QueueId,
+        band: Band,
+        before: Offset,
+        now: u64,
+    ) -> impl Iterator<Item = CarriedEntry> {
         let window_ms = self.window_ms(queue);
-        self.store(queue)
-            .uncarried(queue, band, before)
-            .filter_map(|of| live(of, window_ms, now))
-            .collect()
+        let entries = self.store(queue).uncarried(queue, band, before);
+        entries.filter_map(move |entry| live(entry, window_ms, now))
     }
 
     /// All long entries. They outlast the files of the dedup log, so they are written again before those are freed.

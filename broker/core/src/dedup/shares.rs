@@ -21,8 +21,12 @@ impl DedupIndex {
             }
         }
         let mut tenants = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-        for ((queue, tenant), keys) in queues {
+        for ((queue, tenant), mut keys) in queues {
             let own = tenants.entry(self.tenancy.sharer(queue.0, tenant)).or_default();
+            // Only the shorter list is copied, since one queue often has most keys.
+            if keys.len() > own.0.len() {
+                std::mem::swap(&mut own.0, &mut keys);
+            }
             own.0.extend(keys);
             own.1.push((queue, tenant));
         }

@@ -117,8 +117,8 @@ impl Reclaimer {
 
 /// Blocks.
 fn write(account: &Account, log: &Log, at: &Stamp, entries: &[CarriedEntry]) -> Result<(), String> {
-    let records = dedup::encode(at, entries);
-    records.iter().try_for_each(|of| append_copy(account, log, &[NewRecord::new(of)]).map(drop))
+    dedup::records(at, entries)
+        .try_for_each(|record| append_copy(account, log, &[NewRecord::new(&record)]).map(drop))
 }
 
 /// Writes dedup entries to the dedup log; the truncation follows in a later turn.

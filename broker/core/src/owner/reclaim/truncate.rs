@@ -6,7 +6,7 @@
 use super::dedup_log::carry;
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
-use crate::dedup::ENTRY_LEN;
+use crate::dedup::{CarriedEntry, ENTRY_LEN};
 use crate::owner::dead::DeadLetters;
 use crate::owner::load::Loader;
 use crate::owner::shard::{Lane, Pass, Shard};
@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// Truncations under way at once.
 const TRUNCATIONS_MAX: usize = 4;
+/// The keys that are carried in one turn take one of so many parts of the memory limit. All at once would take a twelfth.
+const CARRY_PARTS: u64 = 128;
 /// In a cluster, finished messages are truncated before the copies write them to the queue's log, if that saves so many bytes. Each copy
 /// then has to begin a new log, which takes several syncs.
 const WORTH_SKIPPING: u64 = 256 << 10;
@@ -247,23 +249,22 @@ impl Reclaimer {
         let Some(log) = lane.own().cloned() else { return true };
         let progress = self.truncation.logs.entry((queue, band)).or_default();
         let (goal, now_ms) = (to, shard.time.boot_ms());
-        let fits = |keys: usize| {
-            shard.funds.balance.allows(
-                Class::Copy,
-                (keys * ENTRY_LEN) as u64,
-                shard.dedup_log.room(),
-            )
+        let keys = |before| shard.dedup.uncarried(queue, band, before, now_ms);
+        let fits = |before| {
+            let bytes = (keys(before).count() * ENTRY_LEN) as u64;
+            shard.funds.balance.allows(Class::Copy, bytes, shard.dedup_log.room())
         };
-        let (mut to, mut entries) = (goal, shard.dedup.carry(queue, band, goal, now_ms));
-        if !fits(entries.len()) {
+        let mut to = goal;
+        if !fits(goal) {
             // One file at a time: each makes room for the keys of the next.
             to = log.segments().get(1).map_or(goal, |second| second.base.min(goal));
-            entries.retain(|entry| entry.mark.place.offset < to);
+            if !fits(to) {
+                progress.carry_at = shard.time.elapsed() + EMPTIED_EVERY;
+                return false;
+            }
         }
-        if !fits(entries.len()) {
-            progress.carry_at = shard.time.elapsed() + EMPTIED_EVERY;
-            return false;
-        }
+        let most = shard.memory.account().part(CARRY_PARTS) / size_of::<CarriedEntry>();
+        let entries = Vec::from_iter(keys(to).take(most));
         progress.is_running = true;
         self.truncation.running += 1;
         if !entries.is_empty() {
