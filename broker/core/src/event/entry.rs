@@ -54,6 +54,17 @@ impl Entry {
         entries
     }
 
+    /// The record's bytes. A snapshot's part keeps its memory, because a copy of all parts would take as much again.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        if let Self::SnapshotPart(mut part) = self {
+            part.insert(0, SNAPSHOT_PART);
+            return part;
+        }
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        bytes
+    }
+
     /// Appends the record's bytes to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {

@@ -62,7 +62,8 @@ pub(crate) enum Detail {
 struct Writer {
     parts: Vec<Vec<u8>>,
     item: Vec<u8>,
-    part_max: usize,
+    /// None if the bytes are only counted.
+    part_max: Option<usize>,
     bytes: u64,
 }
 
@@ -84,12 +85,13 @@ impl Writer {
 
     fn end_item(&mut self) {
         self.bytes += self.item.len() as u64;
-        let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= self.part_max;
+        let Some(part_max) = self.part_max else { return self.item.clear() };
+        let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= part_max;
         match self.parts.last_mut().filter(fits) {
             Some(part) => part.append(&mut self.item),
             None => {
-                // A part that grew by doubling would take up to twice its size.
-                let mut part = Vec::with_capacity(self.item.len().max(SMALL_PART));
+                // A part that grew by doubling would take up to twice its size. One byte more makes it an entry.
+                let mut part = Vec::with_capacity(self.item.len().max(SMALL_PART) + 1);
                 part.append(&mut self.item);
                 self.parts.push(part);
             }
@@ -101,15 +103,20 @@ impl Shard {
     /// The state as the bodies of a snapshot's parts, in order, each at most [`PART_MAX`] bytes; at least one.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Vec<u8>> {
-        self.encode(Detail::All, PART_MAX, u64::MAX).unwrap_or_default()
+        self.encode(Detail::All, Some(PART_MAX), u64::MAX).map(|to| to.parts).unwrap_or_default()
     }
 
     /// The same, unless it takes more than `max` bytes.
     pub(crate) fn snapshot_within(&self, detail: Detail, max: u64) -> Option<Vec<Vec<u8>>> {
-        self.encode(detail, SMALL_PART, max)
+        self.encode(detail, Some(SMALL_PART), max).map(|to| to.parts)
     }
 
-    fn encode(&self, detail: Detail, part_max: usize, max: u64) -> Option<Vec<Vec<u8>>> {
+    /// The size of the smallest snapshot. Measuring it takes no memory.
+    pub(crate) fn least_snapshot_bytes(&self) -> u64 {
+        self.encode(Detail::Least, None, u64::MAX).map_or(0, |to| to.bytes)
+    }
+
+    fn encode(&self, detail: Detail, part_max: Option<usize>, max: u64) -> Option<Writer> {
         let mut to = Writer { parts: Vec::new(), item: Vec::new(), part_max, bytes: 0 };
         let mut texts = [self.texts_max.unwrap_or(u64::MAX); 2];
         to.item.push(VERSION);
@@ -204,7 +211,7 @@ impl Shard {
             before = seq.0;
         }
         self.history.snapshot().for_each(|event| to.put_throttle(NO_QUEUE, &event));
-        (to.bytes <= max).then_some(to.parts)
+        (to.bytes <= max).then_some(to)
     }
 
     /// Reads a snapshot's parts. Queues have default settings until they are [added](Self::add), and bands no end until

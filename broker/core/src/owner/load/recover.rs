@@ -272,12 +272,7 @@ pub(crate) fn load(
     state.trim_buried(|all| dedup.sharers(all));
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
     let contents = Contents {
-        least_bytes: state
-            .snapshot_within(crate::state::Detail::Least, u64::MAX)
-            .iter()
-            .flatten()
-            .map(|part| part.len() as u64)
-            .sum(),
+        least_bytes: state.least_snapshot_bytes(),
         state,
         queues,
         next_seq,

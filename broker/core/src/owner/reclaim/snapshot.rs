@@ -3,6 +3,7 @@
 use super::{Done, Reclaimer, Sink};
 use crate::event::Entry;
 use crate::owner::shard::{Shard, Then};
+use crate::share::{Charge, Use};
 use crate::state::{self, Detail};
 use crate::task::on_other_thread;
 use plimsoll::Offset;
@@ -16,7 +17,7 @@ const SNAPSHOT_TIMES: u64 = 4;
 const SNAPSHOT_SEGMENTS: usize = 4;
 /// Between two tries of a snapshot that does not fit the reserve.
 const RETRY: Duration = Duration::from_millis(250);
-/// On a disk with room, a snapshot waits at most so long for the reserve to grow.
+/// A snapshot waits at most so long for memory, or for the reserve to grow on a disk with room.
 const GROWTH_WAIT: Duration = Duration::from_secs(30);
 /// Commands wait at most so long for files to be freed.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -30,14 +31,18 @@ fn size(parts: &Parts) -> u64 {
 }
 
 /// Encodes a large state on another thread: only its own shard waits, and Raft's heartbeats go on. `bytes` is its least size.
-async fn encode(state: &mut state::Shard, bytes: u64, detail: Detail, max: u64) -> Option<Parts> {
+async fn encode<T: Send + 'static>(
+    state: &mut state::Shard,
+    bytes: u64,
+    work: impl FnOnce(&state::Shard) -> T + Send + 'static,
+) -> T {
     if bytes < LARGE {
-        return state.snapshot_within(detail, max);
+        return work(state);
     }
     let taken = std::mem::take(state);
-    let parts;
-    (parts, *state) = on_other_thread(move || (taken.snapshot_within(detail, max), taken)).await;
-    parts
+    let encoded;
+    (encoded, *state) = on_other_thread(move || (work(&taken), taken)).await;
+    encoded
 }
 
 /// The largest snapshot that the reserve holds now, and the largest that it could grow to hold.
@@ -52,16 +57,27 @@ fn limits(shard: &Shard<impl Sink>) -> (u64, u64) {
 }
 
 /// The snapshot with the most details that the reserve could hold: the disk may fill while it is written. None if it has to wait.
-async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
-    // Only its size is kept, so that a large state has one encoding in memory at a time.
-    let least =
-        size(&encode(&mut shard.state, shard.funds.needs.now, Detail::Least, u64::MAX).await?);
+async fn choose(
+    shard: &mut Shard<impl Sink>,
+    may_wait: bool,
+    memory: &mut Charge,
+) -> Option<(Parts, Detail)> {
+    let estimate = shard.funds.needs.now;
+    if may_wait && estimate >= LARGE && estimate > memory.account().room_for_snapshot() {
+        return None;
+    }
+    let least = encode(&mut shard.state, estimate, state::Shard::least_snapshot_bytes).await;
     shard.measured(least);
-    shard.state.texts_max = Some(shard.memory.texts_max());
+    let texts_max = shard.memory.texts_max(least);
+    shard.state.texts_max = Some(texts_max);
+    // Bodies must not take this memory meanwhile.
+    memory.set(least + (2 * texts_max).min(shard.memory.bytes().entries));
     let mut chosen = None;
     for detail in [Detail::All, Detail::Times] {
         let (_, limit) = limits(shard);
-        let parts = encode(&mut shard.state, least, detail, limit).await;
+        let parts =
+            encode(&mut shard.state, least, move |state| state.snapshot_within(detail, limit))
+                .await;
         // Another shard may have begun a snapshot meanwhile.
         shard.funds.balance = shard.shared.account.balance();
         chosen = parts.filter(|parts| size(parts) <= limits(shard).1).map(|parts| (parts, detail));
@@ -70,7 +86,8 @@ async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, 
         }
     }
     let Some((parts, detail)) = chosen else {
-        let parts = encode(&mut shard.state, least, Detail::Least, u64::MAX).await?;
+        let smallest = |state: &state::Shard| state.snapshot_within(Detail::Least, u64::MAX);
+        let parts = encode(&mut shard.state, least, smallest).await?;
         shard.funds.balance = shard.shared.account.balance();
         let fits = shard.funds.balance.fits_smallest(least, shard.journal.log().room());
         return fits.then_some((parts, Detail::Least));
@@ -87,7 +104,8 @@ async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, 
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     is_due: bool,
-    running: bool,
+    /// The memory of the one that is being written.
+    running: Option<Charge>,
     /// Its first entry's offset and one more, when its last one is durable; 0 before.
     done: Arc<AtomicU64>,
     last_bytes: u64,
@@ -114,7 +132,7 @@ impl Snapshot {
 
     /// The next tick may have something to free.
     pub(super) const fn is_under_way(&self) -> bool {
-        self.running || self.frees_at.is_some() || self.freeing > 0
+        self.running.is_some() || self.frees_at.is_some() || self.freeing > 0
     }
 }
 
@@ -144,15 +162,15 @@ impl Reclaimer {
     pub(super) fn snapshot(&mut self, shard: &mut Shard<impl Sink>) {
         let snapshot = &mut self.snapshot;
         if let Some(begin) = snapshot.done.swap(0, Ordering::Relaxed).checked_sub(1) {
-            (snapshot.running, snapshot.begin) = (false, Offset(begin));
+            (snapshot.running, snapshot.begin) = (None, Offset(begin));
         }
         let bases: Vec<_> =
             shard.journal.log().segments().iter().skip(1).map(|file| file.base).collect();
         let oldest = shard.unmoved.oldest().filter(|_| !planted!("free_before_move"));
         let oldest = oldest.unwrap_or(Offset(u64::MAX));
         self.free_entries(shard, &bases, oldest);
-        let Snapshot { running, last_bytes, begin, .. } = self.snapshot;
-        if running || shard.state.has_newer() {
+        let Snapshot { last_bytes, begin, .. } = self.snapshot;
+        if self.snapshot.running.is_some() || shard.state.has_newer() {
             return;
         }
         let (written, since) =
@@ -214,11 +232,14 @@ impl Reclaimer {
             shard.dedup.has_recent_keys(queue, boot_ms)
                 || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
         });
-        self.snapshot.waiting = match choose(shard, may_wait).await {
+        let mut memory = shard.memory.account().charge(Use::Snapshots, 0);
+        self.snapshot.waiting = match choose(shard, may_wait, &mut memory).await {
             Some((parts, detail)) => {
                 // The details are written as soon as there is space again.
                 shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full()
                     || shard.state.history.is_merged;
+                memory.set(size(&parts));
+                self.snapshot.running = Some(memory);
                 self.write_snapshot(shard, parts);
                 None
             }
@@ -262,7 +283,6 @@ impl Reclaimer {
     fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts) {
         shard.stats.snapshots += 1;
         shard.memory.note_snapshot();
-        self.snapshot.running = true;
         (self.snapshot.last_bytes, self.snapshot.last_least) =
             (size(&parts), shard.funds.needs.now);
         self.snapshot.events_before = shard.journal.event_bytes();
@@ -288,7 +308,7 @@ impl Reclaimer {
             if matches!(entry, Entry::SnapshotEnd { .. }) && shard.unmoved.is_used() {
                 shard.note_oldest();
             }
-            shard.journal.push(&entry, then);
+            shard.journal.push_snapshot(entry, then);
         }
         shard.journal.reset_written();
     }
@@ -309,9 +329,9 @@ mod tests {
             let heartbeat = tokio::spawn(async move { beat.send(()) });
             let mut state = state::Shard::default();
             state.history.is_merged = true;
-            let parts = encode(&mut state, LARGE, Detail::All, u64::MAX).await;
+            let parts = encode(&mut state, LARGE, state::Shard::snapshot).await;
             assert!(heartbeat.is_finished() && state.history.is_merged);
-            assert_eq!(parts, state.snapshot_within(Detail::All, u64::MAX));
+            assert_eq!(parts, state.snapshot());
         });
     }
 }

@@ -139,13 +139,22 @@ impl Journal {
     pub(crate) fn push(&mut self, entry: &Entry, then: Option<Then>) {
         let mut bytes = Vec::with_capacity(USUAL_ENTRY);
         entry.encode(&mut bytes);
-        self.pending_bytes += bytes.len();
-        self.written_bytes += bytes.len() as u64;
         if matches!(entry, Entry::Event(_)) {
             self.event_bytes += RECORD_OVERHEAD + bytes.len() as u64;
         }
+        self.push_bytes(bytes, then, matches!(entry, Entry::Young(YoungEntry::Publish { .. })));
+    }
+
+    /// Queues an entry of a snapshot.
+    pub(crate) fn push_snapshot(&mut self, entry: Entry, then: Option<Then>) {
+        self.push_bytes(entry.into_bytes(), then, false);
+    }
+
+    #[inline]
+    fn push_bytes(&mut self, bytes: Vec<u8>, then: Option<Then>, is_copy: bool) {
+        self.pending_bytes += bytes.len();
+        self.written_bytes += bytes.len() as u64;
         self.pushed += 1;
-        let is_copy = matches!(entry, Entry::Young(YoungEntry::Publish { .. }));
         self.pending.push_back(Pending { bytes, then, index: self.pushed, is_copy });
     }
 

@@ -53,11 +53,12 @@ impl Charges {
         self.peak = self.entries.bytes();
     }
 
-    /// The most bytes of error texts in a snapshot, for dead messages and again for the others.
-    pub(crate) fn texts_max(&self) -> u64 {
+    /// The most bytes of error texts in a snapshot, for dead messages and again for the others. `least` is its size without details.
+    pub(crate) fn texts_max(&self, least: u64) -> u64 {
         let account = self.account();
         let parts = account.charged(Use::Entries) / self.entries.bytes().max(1);
-        account.limit() / 32 / parts.clamp(1, 8)
+        let room = account.room_for_snapshot().saturating_sub(least);
+        (account.limit() / 32 / parts.clamp(1, 8)).min(room / 4)
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Use {
     History,
     Routing,
     Tokens,
+    /// Snapshots on their way to the disk.
+    Snapshots,
     Connections,
     /// Bodies of new work.
     Publishes,
@@ -54,6 +56,7 @@ const NAMES: [&str; Use::Deliveries as usize + 1] = [
     "history",
     "routing",
     "tokens",
+    "snapshots",
     "connections",
     "publishes",
     "workers",
@@ -150,11 +153,20 @@ impl MemoryAccount {
 
     pub(crate) fn note_measured(&self, reading: &MemoryReading) {
         if reading.limit > 0 {
-            let remote = self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues);
-            let here = self.total.load(Relaxed).saturating_sub(remote);
-            self.uncharged.store(reading.used.saturating_sub(here), Relaxed);
+            self.uncharged.store(reading.used.saturating_sub(self.charged_here()), Relaxed);
             self.hard.store(reading.hard.min(UNLIMITED), Relaxed);
         }
+    }
+
+    fn charged_here(&self) -> u64 {
+        let remote = self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues);
+        self.total.load(Relaxed).saturating_sub(remote)
+    }
+
+    /// A snapshot frees space, so it may take memory above level hard.
+    pub(crate) fn room_for_snapshot(&self) -> u64 {
+        let used = self.charged_here().saturating_add(self.uncharged.load(Relaxed));
+        (self.limit - self.limit / 32).saturating_sub(used)
     }
 
     /// Takes the state of the shards that other nodes lead, and what those nodes can know of this node's.
