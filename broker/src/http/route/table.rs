@@ -79,8 +79,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         RouteMethod::Put,
         "/api/v1/queue/{queue}",
         Endpoint::Declare,
-        "Declares a queue. A new queue has the defaults for what you leave out. An existing one \
-         keeps the omitted settings that version 0.1.0 lacks.",
+        "Declares a queue. A new queue has the defaults for what you leave out. An existing queue \
+         keeps some settings that you leave out, such as `throttles`.",
         &[
             Success {
                 status: 200,

@@ -74,7 +74,7 @@ fn attention(items: &[Value], max: usize) -> Vec<String> {
         format!("{}       {}{}", styled(BAD, "!"), queue.unwrap_or_default(), text(&item["detail"]))
     });
     let more = items.len().checked_sub(max).filter(|more| *more > 0);
-    shown.chain(more.map(|more| format!("        and {more} more"))).collect()
+    shown.chain(more.map(|more| format!("        and {more} more that need attention"))).collect()
 }
 
 fn state(figures: &Value) -> Cell {
@@ -166,7 +166,7 @@ pub(super) fn frame(
     // The last column too: erasing the rest of a full line would erase it.
     let width = usize::from(width).saturating_sub(1);
     let all = [title].into_iter().chain(lines(look, height.saturating_sub(1), width)).take(height);
-    all.map(|line| console::truncate_str(&line, width, "").into()).collect()
+    all.map(|line| console::truncate_str(&line, width, "…").into()).collect()
 }
 
 #[cfg(test)]
@@ -189,7 +189,10 @@ mod tests {
         let alerts = vec![json!({ "detail": "failed" }); 9];
         let look = json!({ "attention": alerts, "queues": vec![json!({}); 9], "total": 9 });
         let frame = frame(&look, Some((10, 80)), None);
-        assert!(frame[3].ends_with("and 7 more") && frame[8].starts_with("2 of 9"), "{frame:?}");
+        assert!(
+            frame[3].contains("and 7 more that") && frame[8].starts_with("2 of 9"),
+            "{frame:?}"
+        );
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::quiet::Quiet;
 use super::report::{Report, rate, time};
 use super::stats::Bucket;
 use super::turns::{Case, Group};
-use super::verdict::{Disk, about};
+use super::verdict::{Cause, Disk, about};
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{BAD, BOLD, ODD, styled};
@@ -14,12 +14,15 @@ use plimsoll_broker::machine::Usage;
 const BAR: u64 = 50;
 
 /// What the columns are, for who gets this sent.
-const LEGEND: [&str; 6] = [
-    "Latencies in µs; - where there are too few samples.",
-    "RATIO: median over the rounds, to BESIDE in the same round. SPREAD: distance of its quartiles over it.",
-    "BESIDE, of ways: pwrite + fdatasync on a written file. Of parallel syncs: one thread.",
-    "  Of the engine with 1 writer: pwrite + fdatasync of as many bytes on a written file.",
-    "  With 16 writers: the same, where one write takes all that is staged. With 16 logs: with 16 files.",
+const LEGEND: [&str; 9] = [
+    "P50 to MAX are latencies in µs. A dash means that there were too few samples.",
+    "BESIDE is the rate of a plain pwrite + fdatasync that ran in the same round:",
+    "  for a way of committing, on a file that was written before; for parallel syncs, from one thread;",
+    "  for the engine with 1 writer, with as many bytes as the engine writes;",
+    "  for 16 writers, with one write for all waiting records; for 16 logs, with 16 files.",
+    "RATIO is PER S divided by BESIDE, as the median of all rounds.",
+    "SPREAD is the distance between the quartiles of RATIO, as a percentage of RATIO.",
+    "A large SPREAD means that the rounds disagree.",
     "O_DIRECT writes whole blocks of 4,096 bytes.",
 ];
 
@@ -58,16 +61,22 @@ pub(crate) fn report(report: &Report) -> Vec<String> {
 
 fn verdict(disk: Disk, quiet: Option<&Quiet>) -> Vec<String> {
     let mut out = vec![format!(
-        "  A write takes {}. The disk sustains {} requests and {} a second.",
+        "  The fastest way of committing takes {}. The disk sustains {} small writes (IOPS), or {}, a second.",
         time(disk.write_nanos),
         thousands(whole(about(disk.requests_per_second))),
         size(whole(disk.bytes_per_second)),
     )];
     out.extend(disk.rates().map(|rates| {
-        let (load, cause) = (rates.load.name, rates.cause().name());
+        let load = rates.load.name;
+        let cause = match rates.cause() {
+            Cause::Latency => "latency",
+            Cause::Requests => "IOPS",
+            Cause::Bytes => "throughput",
+        };
         let rate = thousands(whole(about(rates.lowest())));
         format!("  {load}: up to about {rate} messages a second, limited by the disk's {cause}.")
     }));
+    out.push("  Each shard writes to a log of its own, so queues on 8 shards need up to 8 writes where one queue needs one.".to_owned());
     out.push("  A cloud volume allows short bursts, so the short runs in the tables above can exceed what it sustains.".to_owned());
     out.push("  Consumers and a growing backlog add writes. On a fast disk, the processors limit a broker first.".to_owned());
     // The header says this too, but it has left the screen by now.
@@ -293,11 +302,11 @@ mod tests {
         assert_eq!(
             told[..5],
             [
-                "  A write takes 1.2 ms. The disk sustains 3,000 requests and 125 MiB a second.",
+                "  The fastest way of committing takes 1.2 ms. The disk sustains 3,000 small writes (IOPS), or 125 MiB, a second.",
                 "  1 publisher: up to about 800 messages a second, limited by the disk's latency.",
                 "  64 publishers: up to about 26,000 messages a second, limited by the disk's latency.",
-                "  64 publishers, 8 shards: up to about 12,000 messages a second, limited by the disk's requests.",
-                "  4 publishers, batches of 100: up to about 130,000 messages a second, limited by the disk's bytes.",
+                "  64 publishers, 8 shards: up to about 12,000 messages a second, limited by the disk's IOPS.",
+                "  4 publishers, batches of 100: up to about 130,000 messages a second, limited by the disk's throughput.",
             ]
         );
     }
