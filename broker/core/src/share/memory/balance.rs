@@ -8,6 +8,11 @@ use serde::{Deserialize, Serialize};
 /// A queue may always have so much state of either kind, so that it works while others have used the memory up.
 const QUEUE_MIN: u64 = 10 << 10;
 
+/// The use up to which work that frees memory may begin. The rest is for what has grown since the last measurement.
+pub(super) const fn ceiling(limit: u64) -> u64 {
+    limit - limit / 16
+}
+
 /// Bytes of state, as [`Use::Entries`] and [`Use::Queues`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateBytes {
@@ -88,7 +93,7 @@ impl Balance {
         let may_take_the_rest = held == 0 && !matches!(purpose, Use::Publishes);
         alike + more <= self.free()
             || held + more <= self.limit / 128
-            || may_take_the_rest && self.used + more <= self.limit - self.limit / 32
+            || may_take_the_rest && self.used + more <= ceiling(self.limit)
     }
 
     pub(super) const fn has_too_many_unread(&self, unread: u64) -> bool {
@@ -162,11 +167,11 @@ mod tests {
         let hard = with(StateBytes::default(), 270 * MIB);
         assert!(hard.free_for_entries() > 8 * MIB);
         assert!(!hard.admits_body(Use::Publishes, (0, 0), 16 * MIB));
-        assert!(hard.admits_body(Use::Deliveries, (0, 0), 16 * MIB));
+        assert!(hard.admits_body(Use::Deliveries, (0, 0), 10 * MIB));
         assert!(!hard.admits_body(Use::Deliveries, (16 * MIB, 16 * MIB), MIB));
         assert!(
-            !hard.admits_body(Use::Deliveries, (0, 0), 32 * MIB),
-            "that would exceed the limit"
+            !hard.admits_body(Use::Deliveries, (0, 0), 16 * MIB),
+            "that would come too near to the limit"
         );
         assert!(hard.admits_body(Use::Workers, (MIB, MIB), 1_024));
     }

@@ -166,7 +166,7 @@ impl MemoryAccount {
     /// A snapshot frees space, so it may take memory above level hard.
     pub(crate) fn room_for_snapshot(&self) -> u64 {
         let used = self.charged_here().saturating_add(self.uncharged.load(Relaxed));
-        (self.limit - self.limit / 32).saturating_sub(used)
+        balance::ceiling(self.limit).saturating_sub(used)
     }
 
     /// Takes the state of the shards that other nodes lead, and what those nodes can know of this node's.
