@@ -58,6 +58,12 @@ fn hundreds_of_queues_with_one_dead_message_leave_the_disk_to_others() {
 }
 
 #[test]
+#[ignore = "second tier"]
+fn the_keys_of_a_tenant_outlast_their_files() {
+    space::keys_of_a_tenant(Scale::SMALL).unwrap();
+}
+
+#[test]
 fn a_start_frees_the_snapshots_that_crashes_have_left_unfinished() {
     growth::unfinished_snapshots(Scale { messages: 200, ..Scale::SMALL }).unwrap();
 }

@@ -268,6 +268,15 @@ impl Run {
         }
     }
 
+    /// The same with a new token of a tenant.
+    pub(super) fn publish_as(&mut self, tenant: &str, queue: &str, messages: &[Value]) {
+        let made = self.must("POST /tokens", json!({ "rights": ["publish"], "tenant": tenant }));
+        let login = format!("Authorization: Bearer {}\r\n", made.json()["token"].as_str().unwrap());
+        let admin = std::mem::replace(&mut self.admin, login);
+        self.publish(queue, messages);
+        self.admin = admin;
+    }
+
     /// At least one message.
     pub(super) fn receive(&mut self, queue: &str, max: usize) -> Vec<Value> {
         let line = format!("POST /queue/{queue}/receive");
