@@ -62,7 +62,10 @@ pub fn chains(seed: u64) -> Result<(), String> {
         let job = run.receive(&queues[6], 1);
         for _ in 0..15 {
             let receipt = shown(&queues[6], &job[0]);
-            until_long("a step in another queue", || publish(run, "later", &receipt).status == 201);
+            until_long("a step in another queue", || {
+                while publish(run, "endless", &endless).status == 201 {}
+                publish(run, "later", &receipt).status == 201
+            });
         }
         run.settle(&queues[6], "ack", &job, json!({}));
         for _ in 0..2 {

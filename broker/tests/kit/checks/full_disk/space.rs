@@ -52,11 +52,11 @@ pub fn stuck_messages(scale: Scale, count: usize) -> Result<(), String> {
 /// The reserve cannot pay for a copy of all idempotency keys of a purged backlog, so its files are freed one by one.
 pub fn keys_of_a_tenant(scale: Scale) -> Result<(), String> {
     check_with(0, scale, |run| {
-        let payload = "x".repeat(200);
+        let payload = "x".repeat(50);
         let message =
             |key: usize| json!({ "payload": payload, "idempotency_key": key.to_string() });
         run.declare("keyed", json!({}));
-        run.publish_as("acme", "keyed", &Vec::from_iter((0..40_000).map(message)));
+        run.publish_as("acme", "keyed", &Vec::from_iter((0..80_000).map(message)));
         run.fill_disk();
         run.must("POST /queue/keyed/purge", json!({}));
         until_long("a freed file", || run.logs("broker/queue/")[0].head().0 > 0);
