@@ -77,6 +77,8 @@ pub struct MemoryAccount {
     total: AtomicU64,
     /// What the last measurement found beyond the charges.
     uncharged: AtomicU64,
+    /// The most that all uses but bodies have had since then.
+    peak: AtomicU64,
     /// The threshold of level hard.
     hard: AtomicU64,
     /// This node's state as the other nodes know it.
@@ -106,6 +108,7 @@ impl MemoryAccount {
             charged: Default::default(),
             total: 0.into(),
             uncharged: 0.into(),
+            peak: 0.into(),
             hard: (limit / 10 * 9).into(),
             reported: u64::MAX.into(),
         }
@@ -152,10 +155,15 @@ impl MemoryAccount {
     }
 
     pub(crate) fn note_measured(&self, reading: &MemoryReading) {
+        self.note_used(if reading.limit > 0 { reading.used } else { 0 });
         if reading.limit > 0 {
-            self.uncharged.store(reading.used.saturating_sub(self.charged_here()), Relaxed);
             self.hard.store(reading.hard.min(UNLIMITED), Relaxed);
         }
+    }
+
+    fn note_used(&self, bytes: u64) {
+        self.uncharged.store(bytes.saturating_sub(self.charged_here()), Relaxed);
+        self.peak.store(0, Relaxed);
     }
 
     fn charged_here(&self) -> u64 {
@@ -184,13 +192,29 @@ impl MemoryAccount {
     pub(crate) fn balance(&self) -> Balance {
         let own = self.own_state();
         let (entries, queues) = (self.charged(Use::RemoteEntries), self.charged(Use::RemoteQueues));
+        let used = self.total.load(Relaxed).saturating_add(self.uncharged.load(Relaxed));
+        let lasting = used.saturating_sub(self.bodies());
+        if lasting > self.peak.load(Relaxed) {
+            self.peak.store(lasting, Relaxed);
+        }
         Balance {
             limit: self.limit,
             hard: self.hard.load(Relaxed),
-            used: self.total.load(Relaxed).saturating_add(self.uncharged.load(Relaxed)),
+            used,
             state: own.plus(StateBytes { entries, queues }),
             unreported: own.sum().saturating_sub(self.reported.load(Relaxed)),
         }
+    }
+
+    fn bodies(&self) -> u64 {
+        self.charged(Use::Publishes) + self.charged(Use::Workers) + self.charged(Use::Deliveries)
+    }
+
+    /// The allocator keeps what state has freed until it is trimmed, and a large body gets new pages. So for bodies, freed state counts
+    /// as used until the next measurement.
+    pub(super) fn balance_for_bodies(&self) -> Balance {
+        let balance = self.balance();
+        Balance { used: balance.used.max(self.peak.load(Relaxed) + self.bodies()), ..balance }
     }
 
     /// Clients that do not read hold so much that no more is delivered.
@@ -252,4 +276,23 @@ pub(crate) const NO_MEMORY_FOR_QUEUES: &str = "the broker has used up its memory
 pub(crate) fn short_of_memory(detail: String) -> Limited {
     let (reason, class) = (LimitReason::Memory, WriteClass::Publish);
     Limited::new(reason, class, Level::Hard, Duration::from_secs(1), detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::share::Oversize;
+
+    #[test]
+    fn a_large_body_gets_the_memory_of_freed_state_only_after_a_measurement() {
+        let account = Arc::new(MemoryAccount::new(128 << 20));
+        let pool = account.pool(Use::Deliveries, 64 << 20, Oversize::Admitted);
+        let fits = |bytes| pool.try_take(&None, bytes).is_some();
+        let state = account.charge(Use::Queues, 110 << 20);
+        assert!(!fits(16 << 20));
+        drop(state);
+        assert!(!fits(16 << 20) && fits(1 << 20));
+        account.note_used(10 << 20);
+        assert!(fits(64 << 20) && fits(64 << 20), "a body's memory is free at once");
+    }
 }
