@@ -35,6 +35,8 @@ use tokio::sync::{Notify, oneshot};
 const RECENT_MAX: usize = 10_000;
 /// How far back the consumer of a dead message is looked for. Dead letters move within a second or so.
 const LATELY: usize = 2_000;
+/// A purge makes room after so many outcomes, so that it does not exceed the budget by all of its own.
+const ROOM_EVERY: usize = 256;
 /// How long the end of a broker waits for the last results.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
@@ -231,7 +233,10 @@ impl Outcomes {
         let (mut state, mut now) = (self.hold(), None::<Stamp>);
         // Each with how many had finished before.
         let mut redriven = BTreeMap::new();
-        for notice in notices {
+        for (nth, notice) in notices.enumerate() {
+            if let Some(now) = now.filter(|_| nth % ROOM_EVERY == 0) {
+                state.make_room(&now);
+            }
             if let Some(entry) =
                 state.entry(&notice, || *now.get_or_insert_with(|| self.time.stamp()))
             {

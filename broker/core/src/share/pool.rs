@@ -158,7 +158,7 @@ impl Pool {
         };
         if let Some((account, purpose)) = &self.account {
             let held = (self.total - state.free, account.charged(*purpose));
-            if !account.balance_for_bodies().admits_body(*purpose, held, amount) {
+            if !account.balance_for_new_pages().admits_body(*purpose, held, amount) {
                 return false;
             }
             account.change(*purpose, 0, amount);

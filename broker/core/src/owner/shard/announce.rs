@@ -11,6 +11,9 @@ use serde_json::json;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+/// Memory for so many notices stays allocated. A purge may need much more for a moment.
+const NOTICES_KEPT: usize = 4_096;
+
 /// Notices whose events are not durable yet.
 #[derive(Debug, Default)]
 pub(super) struct Announcer {
@@ -215,9 +218,15 @@ impl<D: Sink> Shard<D> {
         if role == Role::DeadLeaves && retention_ms == 0 {
             return;
         }
+        // Neighbours often have one error, and a purge has a notice for each dead message.
+        let mut error = None::<Arc<str>>;
         each_delivery(event, |id| {
             let first = state.dead(id.seq.0.checked_sub(1).map(Seq)).next();
             let Some(dead) = first.filter(|dead| dead.seq == id.seq) else { return };
+            let text = self.state.error(&dead);
+            if error.as_deref() != text {
+                error = text.map(Arc::from);
+            }
             let outcome = Outcome {
                 queue,
                 seq: id.seq,
@@ -226,7 +235,7 @@ impl<D: Sink> Shard<D> {
                 attempts: dead.attempts,
                 consumer: None,
                 reason: Some(dead.reason),
-                error: self.state.error(&dead).map(Arc::from),
+                error: error.clone(),
             };
             let name = runtime.meta.name.clone();
             let notice = Notice {
@@ -256,6 +265,9 @@ impl<D: Sink> Shard<D> {
             }
         });
         self.shared.outcomes.finish(notices.filter(|of| of.outcome.kind.finishes()));
+        if pending.is_empty() {
+            pending.shrink_to(NOTICES_KEPT);
+        }
     }
 
     /// The shard was loaded again, and nobody knows which of the last events were written.

@@ -57,8 +57,8 @@ impl Charges {
     pub(crate) fn texts_max(&self, least: u64) -> u64 {
         let account = self.account();
         let parts = account.charged(Use::Entries) / self.entries.bytes().max(1);
-        let room = account.room_for_snapshot().saturating_sub(least);
-        (account.limit() / 32 / parts.clamp(1, 8)).min(room / 4)
+        let most = account.limit() / 32 / parts.clamp(1, 8);
+        (account.balance_for_new_pages().free().saturating_sub(least) / 4).clamp(most / 8, most)
     }
 }
 

@@ -167,13 +167,16 @@ impl MemoryAccount {
     }
 
     fn charged_here(&self) -> u64 {
-        let remote = self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues);
-        self.total.load(Relaxed).saturating_sub(remote)
+        self.total.load(Relaxed).saturating_sub(self.remote())
+    }
+
+    fn remote(&self) -> u64 {
+        self.charged(Use::RemoteEntries) + self.charged(Use::RemoteQueues)
     }
 
     /// A snapshot frees space, so it may take memory above level hard.
     pub(crate) fn room_for_snapshot(&self) -> u64 {
-        let used = self.charged_here().saturating_add(self.uncharged.load(Relaxed));
+        let used = self.balance_for_new_pages().used.saturating_sub(self.remote());
         balance::ceiling(self.limit).saturating_sub(used)
     }
 
@@ -210,9 +213,9 @@ impl MemoryAccount {
         self.charged(Use::Publishes) + self.charged(Use::Workers) + self.charged(Use::Deliveries)
     }
 
-    /// The allocator keeps what state has freed until it is trimmed, and a large body gets new pages. So for bodies, freed state counts
-    /// as used until the next measurement.
-    pub(super) fn balance_for_bodies(&self) -> Balance {
+    /// The allocator keeps what state has freed until it is trimmed, while a large body or a snapshot gets new pages. So for those, freed
+    /// state counts as used until the next measurement.
+    pub(crate) fn balance_for_new_pages(&self) -> Balance {
         let balance = self.balance();
         Balance { used: balance.used.max(self.peak.load(Relaxed) + self.bodies()), ..balance }
     }
