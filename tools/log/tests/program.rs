@@ -68,6 +68,35 @@ fn a_brokers_directory_is_never_called_clean_or_repaired() {
 }
 
 #[test]
+fn a_folder_of_logs_is_not_called_clean() {
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), "append data shop/orders", 0);
+    for line in ["inspect data/logs", "inspect data/logs/shop"] {
+        assert!(run(dir.path(), line, 2).contains("only holds other logs"));
+    }
+}
+
+#[test]
+fn a_folder_named_logs_makes_a_data_directory_only_with_segment_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    for name in ["home/logs/app.log", "home/trash/letter.txt"] {
+        fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
+        fs::write(dir.join(name), "mine").unwrap();
+    }
+    for line in ["append home orders", "demo home"] {
+        assert!(run(dir, line, 3).contains("is not a data directory"));
+    }
+    assert!(dir.join("home/trash/letter.txt").exists());
+
+    run(dir, "append data orders", 0);
+    for name in ["data/LAYOUT", "data/LOCK"] {
+        fs::remove_file(dir.join(name)).unwrap();
+    }
+    run(dir, "append data orders", 0);
+}
+
+#[test]
 fn examples_name_this_program() {
     let dir = tempfile::tempdir().unwrap();
     for name in "append read logs truncate delete inspect pool verify repair".split(' ') {

@@ -58,6 +58,7 @@ impl Pool {
             }))?;
         } else {
             report.devices.iter().try_for_each(|device| print_device(device, &settings))?;
+            output::line(format_args!("  {:<11} spare files and LAYOUT, but no log", "checked"))?;
             print_end(&report.findings, report.outcome)?;
         }
         verdict(report.outcome, &report.findings)

@@ -4,6 +4,7 @@ use crate::output::failure::{Exit, Failure};
 use crate::settings::Settings;
 use crate::storage::broker::{CATALOGUE, DIRECTORY, EVENTS, is_of_cluster};
 use plimsoll::error::OpenError;
+use plimsoll::format::name::SEGMENT_SUFFIX;
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::{Log, LogName, LogOptions, Node};
 use std::ffi::OsString;
@@ -95,7 +96,7 @@ pub fn check_usable(dir: &Path) -> Result<(), Failure> {
         other.retain(|name| name != "lost+found");
         if let Some(name) = other.first() {
             let sentence = format!(
-                "{} is not a data directory: it has none of LAYOUT, LOCK and logs, and holds {}; expected a data \
+                "{} is not a data directory: it has no LAYOUT, LOCK or segment files, and holds {}; expected a data \
                  directory, an empty directory or a new path",
                 dir.display(),
                 name.display()
@@ -109,7 +110,7 @@ pub fn check_usable(dir: &Path) -> Result<(), Failure> {
 /// Refuses a directory that is no data directory.
 pub fn check_ours(dir: &Path) -> Result<(), Failure> {
     let Some(other) = other_names(dir) else { return Ok(()) };
-    let found = if other.is_empty() { "is empty" } else { "has none of LAYOUT, LOCK and logs" };
+    let found = if other.is_empty() { "is empty" } else { "has no LAYOUT, LOCK or segment files" };
     let sentence = format!("{} {found}, expected a data directory", dir.display());
     Err(Failure::new(Exit::Io, sentence).with_file(dir))
 }
@@ -125,8 +126,25 @@ fn other_names(dir: &Path) -> Option<Vec<OsString>> {
         }
         Err(_) => return None,
     };
-    let ours = names.iter().any(|name| name == "LAYOUT" || name == "LOCK" || name == "logs");
+    // Many directories have a folder `logs`, and a start would empty their `trash` and `spares`.
+    let has_own_logs = || has_segment(&dir.join("logs")) || !has_file(dir, &|_| true);
+    let is_own = |name: &OsString| name == "LAYOUT" || name == "LOCK";
+    let ours =
+        names.iter().any(is_own) || names.iter().any(|name| name == "logs") && has_own_logs();
     (!ours).then_some(names)
+}
+
+/// Whether a segment file is in a directory, or anywhere below it.
+pub(crate) fn has_segment(dir: &Path) -> bool {
+    has_file(dir, &|name| name.ends_with(SEGMENT_SUFFIX.as_bytes()))
+}
+
+fn has_file(dir: &Path, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
+    let entries = OsFileSystem.list(&dir.join("")).unwrap_or_default();
+    entries.iter().any(|entry| match (entry.kind, entry.name.as_encoded_bytes()) {
+        (plimsoll::fs::FileKind::Directory, _) => has_file(&dir.join(&entry.name), is_wanted),
+        (_, name) => !name.starts_with(b".") && name != b"LAYOUT.tmp" && is_wanted(name),
+    })
 }
 
 /// Opens a log that must be there.

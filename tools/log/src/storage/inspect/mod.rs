@@ -51,6 +51,10 @@ impl Inspect {
         match kind(&self.path) {
             Kind::File => self.file(as_json),
             Kind::Log => self.log(as_json),
+            Kind::Folder => Err(Failure::usage(format!(
+                "{} only holds other logs: name the directory of one log, or the data directory",
+                self.path.display()
+            ))),
             Kind::Node if self.records || self.hex.is_some() => Err(Failure::usage(format!(
                 "{} is a data directory; --records and --hex take a log's directory in {} or a segment file",
                 self.path.display(),
@@ -151,6 +155,8 @@ impl Inspect {
 enum Kind {
     File,
     Log,
+    /// It has no files, but logs below it. As an empty log it would be called clean.
+    Folder,
     Node,
 }
 
@@ -163,7 +169,12 @@ fn kind(path: &Path) -> Kind {
     }
     let entries = OsFileSystem.list(path).unwrap_or_default();
     let is_node = entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "logs");
-    if is_node { Kind::Node } else { Kind::Log }
+    let has_no_file = entries.iter().all(|entry| entry.kind == FileKind::Directory);
+    match is_node {
+        true => Kind::Node,
+        false if has_no_file && super::store::has_segment(path) => Kind::Folder,
+        false => Kind::Log,
+    }
 }
 
 /// A spare is known by where it stands, which a bare name does not say.
