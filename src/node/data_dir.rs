@@ -341,25 +341,54 @@ fn is_folder(entry: &&DirEntry) -> bool {
 
 /// Refuses a directory that is somebody else's, before anything is made in it.
 fn check_ours(fs: &dyn FileSystem, path: &Path, create: bool) -> Result<(), OpenError> {
-    let entries = list_visible(fs, path).disk("list", path)?;
-    let is_ours =
-        |entry: &DirEntry| ["LAYOUT", "LOCK", "logs"].iter().any(|own| entry.name == *own);
-    if entries.iter().any(is_ours) {
+    let mut entries = list_visible(fs, path).disk("list", path)?;
+    if entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "LOCK") {
         return Ok(());
     }
-    if !create {
-        return Err(foreign(path, "not a data directory: it has no LAYOUT, LOCK or logs"));
-    }
+    // The name alone proves nothing: many programs have a folder `logs`, and a start empties `trash` and `spares`.
+    let logs = entries.iter().find(|entry| entry.name == "logs");
+    let is_segment = |entry: &DirEntry| parse_segment_file(&entry.name).is_some();
+    let has_logs = match logs {
+        Some(logs) if find_file(fs, path, logs, &is_segment)?.is_some() => return Ok(()),
+        None if !create => {
+            return Err(foreign(path, "not a data directory: it has no LAYOUT, LOCK or logs"));
+        }
+        logs => logs.is_some(),
+    };
     // Of the names that a start makes, a power cut may keep any; and a file system that was just made has `lost+found`.
-    let of_a_start =
-        |entry: &&DirEntry| entry.name == "LAYOUT.tmp" || DIRS.iter().any(|dir| entry.name == *dir);
-    match entries.iter().find(|entry| !of_a_start(entry) && entry.name != "lost+found") {
-        Some(other) => Err(foreign(
-            path,
-            format!("not a data directory, and not empty: it holds {}", other.name.display()),
-        )),
-        None => Ok(()),
+    entries.retain(|entry| entry.name != "LAYOUT.tmp" && entry.name != "lost+found");
+    for entry in &entries {
+        let other = if has_logs || DIRS.iter().any(|dir| entry.name == *dir) {
+            find_file(fs, path, entry, &|_| true)?
+        } else {
+            Some(PathBuf::from(&entry.name))
+        };
+        if let Some(other) = other {
+            let reason =
+                format!("not a data directory, and not empty: it holds {}", other.display());
+            return Err(foreign(path, reason));
+        }
     }
+    Ok(())
+}
+
+/// Finds a wanted file or link: `entry` itself, or one below it. The result is relative to `dir`, which holds `entry`.
+fn find_file(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    entry: &DirEntry,
+    is_wanted: &dyn Fn(&DirEntry) -> bool,
+) -> Result<Option<PathBuf>, DiskError> {
+    if entry.kind != FileKind::Directory {
+        return Ok(is_wanted(entry).then(|| PathBuf::from(&entry.name)));
+    }
+    let dir = dir.join(&entry.name);
+    for inner in list_visible(fs, &dir).disk("list", &dir)? {
+        if let Some(found) = find_file(fs, &dir, &inner, is_wanted)? {
+            return Ok(Some(Path::new(&entry.name).join(found)));
+        }
+    }
+    Ok(None)
 }
 
 /// The directory that `path` is in.

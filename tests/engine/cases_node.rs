@@ -294,3 +294,55 @@ fn case_K1_steps_of_the_wall_clock_change_stamps_and_nothing_else() {
         check(&world);
     }
 }
+
+#[test]
+fn a_directory_of_another_program_is_refused_although_it_has_our_folder_names() {
+    let foreign: [&[&str]; 4] = [
+        &["logs/app.log", "trash/letter.txt", "spares/notes.txt", "README"],
+        &["logs/", "trash/old/letter.txt"],
+        &["logs/2026/app.log"],
+        &["trash/letter.txt"],
+    ];
+    for names in foreign {
+        let dir = tempfile::tempdir().unwrap();
+        for name in names {
+            let (folder, file) = name.rsplit_once('/').unwrap_or(("", name));
+            std::fs::create_dir_all(dir.path().join(folder)).unwrap();
+            if !file.is_empty() {
+                std::fs::write(dir.path().join(name), "theirs").unwrap();
+            }
+        }
+        let refused = Node::open(dir.path(), NodeOptions::default()).map(drop);
+        assert!(matches!(refused, Err(OpenError::Foreign { .. })), "{names:?}: {refused:?}");
+        assert!(names.iter().all(|name| dir.path().join(name).exists()), "{names:?}");
+        assert!(!dir.path().join("LOCK").exists(), "{names:?}");
+    }
+}
+
+#[test]
+fn a_directory_without_layout_and_lock_opens_if_it_has_segments_or_no_files() {
+    let dir = tempfile::tempdir().unwrap();
+    // What a power cut may leave of a first start, on a new file system.
+    for folder in ["logs", "trash", "lost+found"] {
+        std::fs::create_dir(dir.path().join(folder)).unwrap();
+    }
+    for file in ["LAYOUT.tmp", "lost+found/#12", "logs/.keep"] {
+        std::fs::write(dir.path().join(file), "").unwrap();
+    }
+    let open = || {
+        let node = Node::open(dir.path(), NodeOptions::default()).unwrap();
+        let log = node.open_log(&name("shop/orders"), LogOptions::default()).unwrap();
+        (node, log)
+    };
+    let (node, log) = open();
+    log.publish(WriteClass::Publish, &[NewRecord::new(b"one")]).unwrap();
+    let head = log.head();
+    drop(log);
+    node.close().unwrap();
+
+    std::fs::write(dir.path().join("notes.txt"), "restored from a backup").unwrap();
+    for file in ["LAYOUT", "LOCK"] {
+        std::fs::remove_file(dir.path().join(file)).unwrap();
+    }
+    assert_eq!(open().1.head(), head);
+}
