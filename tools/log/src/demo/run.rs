@@ -103,10 +103,15 @@ pub(crate) fn run(dir: &Path, as_json: bool) -> Result<Told, Failure> {
     };
     let (mut rows, mut now) = (Vec::new(), row(0.0));
     let mut table = Table { as_json, ..Table::default() };
-    let [size_text, soft, hard] = [SIZE, lines.soft, lines.hard].map(size);
+    // Rounded down to a tenth of a MiB, as the refusal rounds them.
+    let in_tenths = |bytes: u64| size((((bytes * 10) >> 20) << 20) / 10);
+    let [size_text, soft, hard] = [SIZE, lines.soft, lines.hard].map(in_tenths);
     table.say(&format!(
         "a log that nobody reads fills {size_text}: slowed below {soft} free, refused below {hard}"
     ))?;
+    if heap.head() < heap.tail() {
+        table.say("the log still has records of an earlier demo, so it fills sooner")?;
+    }
     let (mut is_slowed, mut has_resumed, mut freed) = (false, false, 0);
     let (mut first_refusal, mut truncated, mut well) = (None, None, None);
     let mut next_publish = Duration::ZERO;
