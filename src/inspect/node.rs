@@ -7,6 +7,7 @@ use super::spares::{SpareEntry, look_at_spares, settle_spares};
 use super::tree::{LogDir, find_logs, finding, refused, special};
 use super::twins::find_twins;
 use crate::fs::{DirEntry, FileKind, FileSystem};
+use crate::recovery::Contents;
 use std::path::{Path, PathBuf};
 
 /// Something in the trash or in quarantine.
@@ -117,6 +118,9 @@ pub(super) fn outline(
     if !is_store {
         let detail = "has neither LAYOUT nor logs: not a data directory, or not initialized yet";
         report.say(finding(Outcome::Unreadable, dir, detail));
+    } else if let Ok(Contents::Foreign(file)) = Contents::of(fs, &dir.join("")) {
+        report.say(finding(Outcome::Unreadable, dir, Contents::refusal(&file)));
+        return (report, logs);
     }
     let holds = |name: &str| entries.iter().any(|entry| entry.name == name);
     if holds("LAYOUT") && !holds("logs") {

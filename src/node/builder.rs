@@ -136,7 +136,7 @@ impl NodeBuilder {
     /// recovered when they are opened.
     ///
     /// # Errors
-    /// [`OpenError`]. It is [`OpenError::Foreign`] for a directory that has files, but no `LAYOUT`, `LOCK` or segment file.
+    /// [`OpenError`]. It is [`OpenError::Foreign`] for a directory that has files, but no `LAYOUT` and no segment file.
     pub fn open(self) -> Result<Node, OpenError> {
         #[cfg(feature = "sim")]
         let (last_generation, pressure) = (self.last_generation, self.pressure);

@@ -7,10 +7,10 @@ use crate::format::header::Header;
 use crate::format::layout::{self, ClassSizes, LayoutError};
 use crate::format::name::{LogName, parse_segment_file, segment_file};
 use crate::format::{LAYOUT_VERSION, SECTOR_LEN};
-use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space, list_visible};
+use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
 use crate::planted::{self, Fault};
 use crate::pool::{Shelf, SparePool, sync_below};
-use crate::recovery::NotSynced;
+use crate::recovery::{Contents, DIRS, NotSynced};
 use crate::types::{Offset, SizeClass};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,8 +36,6 @@ const MOVING: &str = "moving";
 fn is_moving(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == MOVING)
 }
-
-const DIRS: [&str; 4] = ["logs", "spares", "trash", "quarantine"];
 
 fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
     OpenError::Foreign { path: path.to_path_buf(), reason: reason.into() }
@@ -341,54 +339,13 @@ fn is_folder(entry: &&DirEntry) -> bool {
 
 /// Refuses a directory that is somebody else's, before anything is made in it.
 fn check_ours(fs: &dyn FileSystem, path: &Path, create: bool) -> Result<(), OpenError> {
-    let mut entries = list_visible(fs, path).disk("list", path)?;
-    if entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "LOCK") {
-        return Ok(());
-    }
-    // The name alone proves nothing: many programs have a folder `logs`, and a start empties `trash` and `spares`.
-    let logs = entries.iter().find(|entry| entry.name == "logs");
-    let is_segment = |entry: &DirEntry| parse_segment_file(&entry.name).is_some();
-    let has_logs = match logs {
-        Some(logs) if find_file(fs, path, logs, &is_segment)?.is_some() => return Ok(()),
-        None if !create => {
-            return Err(foreign(path, "not a data directory: it has no LAYOUT, LOCK or logs"));
+    match Contents::of(fs, path)? {
+        Contents::Empty if !create => {
+            Err(foreign(path, "not a data directory: it has no LAYOUT, LOCK or logs"))
         }
-        logs => logs.is_some(),
-    };
-    // Of the names that a start makes, a power cut may keep any; and a file system that was just made has `lost+found`.
-    entries.retain(|entry| entry.name != "LAYOUT.tmp" && entry.name != "lost+found");
-    for entry in &entries {
-        let other = if has_logs || DIRS.iter().any(|dir| entry.name == *dir) {
-            find_file(fs, path, entry, &|_| true)?
-        } else {
-            Some(PathBuf::from(&entry.name))
-        };
-        if let Some(other) = other {
-            let reason =
-                format!("not a data directory, and not empty: it holds {}", other.display());
-            return Err(foreign(path, reason));
-        }
+        Contents::Foreign(file) => Err(foreign(path, Contents::refusal(&file))),
+        Contents::Empty | Contents::Ours => Ok(()),
     }
-    Ok(())
-}
-
-/// Finds a wanted file or link: `entry` itself, or one below it. The result is relative to `dir`, which holds `entry`.
-fn find_file(
-    fs: &dyn FileSystem,
-    dir: &Path,
-    entry: &DirEntry,
-    is_wanted: &dyn Fn(&DirEntry) -> bool,
-) -> Result<Option<PathBuf>, DiskError> {
-    if entry.kind != FileKind::Directory {
-        return Ok(is_wanted(entry).then(|| PathBuf::from(&entry.name)));
-    }
-    let dir = dir.join(&entry.name);
-    for inner in list_visible(fs, &dir).disk("list", &dir)? {
-        if let Some(found) = find_file(fs, &dir, &inner, is_wanted)? {
-            return Ok(Some(Path::new(&entry.name).join(found)));
-        }
-    }
-    Ok(None)
 }
 
 /// The directory that `path` is in.

@@ -22,6 +22,7 @@
 mod beyond;
 mod carrying;
 mod chain;
+mod contents;
 mod decide;
 mod error;
 mod heal;
@@ -34,6 +35,8 @@ mod verify;
 mod zero;
 
 pub use beyond::{Beyond, Claim};
+pub use contents::Contents;
+pub(crate) use contents::DIRS;
 pub(crate) use decide::Verdict;
 pub use error::RecoverError;
 pub(crate) use look::{Judged, judge, look_with_headers};

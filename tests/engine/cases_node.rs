@@ -297,11 +297,12 @@ fn case_K1_steps_of_the_wall_clock_change_stamps_and_nothing_else() {
 
 #[test]
 fn a_directory_of_another_program_is_refused_although_it_has_our_folder_names() {
-    let foreign: [&[&str]; 4] = [
+    let foreign: [&[&str]; 5] = [
         &["logs/app.log", "trash/letter.txt", "spares/notes.txt", "README"],
         &["logs/", "trash/old/letter.txt"],
         &["logs/2026/app.log"],
         &["trash/letter.txt"],
+        &["LOCK", "CURRENT", "trash/letter.txt"],
     ];
     for names in foreign {
         let dir = tempfile::tempdir().unwrap();
@@ -315,7 +316,7 @@ fn a_directory_of_another_program_is_refused_although_it_has_our_folder_names() 
         let refused = Node::open(dir.path(), NodeOptions::default()).map(drop);
         assert!(matches!(refused, Err(OpenError::Foreign { .. })), "{names:?}: {refused:?}");
         assert!(names.iter().all(|name| dir.path().join(name).exists()), "{names:?}");
-        assert!(!dir.path().join("LOCK").exists(), "{names:?}");
+        assert!(!dir.path().join("quarantine").exists(), "{names:?}");
     }
 }
 
@@ -326,7 +327,7 @@ fn a_directory_without_layout_and_lock_opens_if_it_has_segments_or_no_files() {
     for folder in ["logs", "trash", "lost+found"] {
         std::fs::create_dir(dir.path().join(folder)).unwrap();
     }
-    for file in ["LAYOUT.tmp", "lost+found/#12", "logs/.keep"] {
+    for file in ["LOCK", "LAYOUT.tmp", "lost+found/#12", "logs/.keep"] {
         std::fs::write(dir.path().join(file), "").unwrap();
     }
     let open = || {

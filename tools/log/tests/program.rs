@@ -74,18 +74,22 @@ fn a_folder_of_logs_is_not_called_clean() {
     for line in ["inspect data/logs", "inspect data/logs/shop"] {
         assert!(run(dir.path(), line, 2).contains("only holds other logs"));
     }
+    assert!(run(dir.path(), "inspect data/spares", 2).contains("holds spare files"));
 }
 
 #[test]
 fn a_folder_named_logs_makes_a_data_directory_only_with_segment_files() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    for name in ["home/logs/app.log", "home/trash/letter.txt"] {
+    for name in ["home/logs/app.log", "home/trash/letter.txt", "home/LOCK"] {
         fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
         fs::write(dir.join(name), "mine").unwrap();
     }
-    for line in ["append home orders", "demo home"] {
+    for line in ["append home orders", "demo home", "delete home orders --yes", "inspect home"] {
         assert!(run(dir, line, 3).contains("is not a data directory"));
+    }
+    for line in ["verify home", "pool home"] {
+        assert!(run(dir, line, 3).contains("not a data directory"));
     }
     assert!(dir.join("home/trash/letter.txt").exists());
 

@@ -4,8 +4,8 @@ use crate::output::failure::{Exit, Failure};
 use crate::settings::Settings;
 use crate::storage::broker::{CATALOGUE, DIRECTORY, EVENTS, is_of_cluster};
 use plimsoll::error::OpenError;
-use plimsoll::format::name::SEGMENT_SUFFIX;
-use plimsoll::fs::{FileSystem, OsFileSystem};
+use plimsoll::fs::OsFileSystem;
+use plimsoll::recovery::Contents;
 use plimsoll::{Log, LogName, LogOptions, Node};
 use std::ffi::OsString;
 use std::path::Path;
@@ -90,61 +90,29 @@ pub fn check_user(dir: &Path) -> Result<(), Failure> {
 
 /// Refuses a directory that holds something else.
 pub fn check_usable(dir: &Path) -> Result<(), Failure> {
-    // Somebody's home directory is not filled with segment files for a slip of the hand. What a new file system holds
-    // does not count.
-    if let Some(mut other) = other_names(dir) {
-        other.retain(|name| name != "lost+found");
-        if let Some(name) = other.first() {
-            let sentence = format!(
-                "{} is not a data directory: it has no LAYOUT, LOCK or segment files, and holds {}; expected a data \
-                 directory, an empty directory or a new path",
-                dir.display(),
-                name.display()
-            );
-            return Err(Failure::new(Exit::Io, sentence).with_file(dir));
-        }
-    }
-    Ok(())
+    // Somebody's home directory is not filled with segment files for a slip of the hand.
+    let Some(Contents::Foreign(file)) = contents(dir) else { return Ok(()) };
+    let sentence = format!(
+        "{} is {}; expected a data directory, an empty directory or a new path",
+        dir.display(),
+        Contents::refusal(&file)
+    );
+    Err(Failure::new(Exit::Io, sentence).with_file(dir))
 }
 
 /// Refuses a directory that is no data directory.
 pub fn check_ours(dir: &Path) -> Result<(), Failure> {
-    let Some(other) = other_names(dir) else { return Ok(()) };
-    let found = if other.is_empty() { "is empty" } else { "has no LAYOUT, LOCK or segment files" };
-    let sentence = format!("{} {found}, expected a data directory", dir.display());
-    Err(Failure::new(Exit::Io, sentence).with_file(dir))
-}
-
-/// The names in a directory that is no data directory; `None` for one, and where the engine is to say what is wrong.
-fn other_names(dir: &Path) -> Option<Vec<OsString>> {
-    let is_hidden = |of: &plimsoll::fs::DirEntry| {
-        of.kind == plimsoll::fs::FileKind::File && of.name.as_encoded_bytes().starts_with(b".")
+    let found = match contents(dir) {
+        Some(Contents::Empty) => "empty, expected a data directory".to_owned(),
+        Some(Contents::Foreign(file)) => Contents::refusal(&file),
+        Some(Contents::Ours) | None => return Ok(()),
     };
-    let names: Vec<OsString> = match OsFileSystem.list(&dir.join("")) {
-        Ok(entries) => {
-            entries.into_iter().filter(|entry| !is_hidden(entry)).map(|entry| entry.name).collect()
-        }
-        Err(_) => return None,
-    };
-    // Many directories have a folder `logs`, and a start would empty their `trash` and `spares`.
-    let has_own_logs = || has_segment(&dir.join("logs")) || !has_file(dir, &|_| true);
-    let is_own = |name: &OsString| name == "LAYOUT" || name == "LOCK";
-    let ours =
-        names.iter().any(is_own) || names.iter().any(|name| name == "logs") && has_own_logs();
-    (!ours).then_some(names)
+    Err(Failure::new(Exit::Io, format!("{} is {found}", dir.display())).with_file(dir))
 }
 
-/// Whether a segment file is in a directory, or anywhere below it.
-pub(crate) fn has_segment(dir: &Path) -> bool {
-    has_file(dir, &|name| name.ends_with(SEGMENT_SUFFIX.as_bytes()))
-}
-
-fn has_file(dir: &Path, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
-    let entries = OsFileSystem.list(&dir.join("")).unwrap_or_default();
-    entries.iter().any(|entry| match (entry.kind, entry.name.as_encoded_bytes()) {
-        (plimsoll::fs::FileKind::Directory, _) => has_file(&dir.join(&entry.name), is_wanted),
-        (_, name) => !name.starts_with(b".") && name != b"LAYOUT.tmp" && is_wanted(name),
-    })
+/// `None` where the engine is to say what is wrong.
+fn contents(dir: &Path) -> Option<Contents> {
+    Contents::of(&OsFileSystem, &dir.join("")).ok()
 }
 
 /// Opens a log that must be there.

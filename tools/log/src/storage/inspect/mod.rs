@@ -17,7 +17,8 @@ use crate::storage::broker::{Checks, checks_for};
 use anstyle::Style;
 use clap::Args;
 use plimsoll::Offset;
-use plimsoll::fs::{FileKind, FileSystem, OsFileSystem};
+use plimsoll::format::name::parse_segment_file;
+use plimsoll::fs::{DirEntry, FileKind, FileSystem, OsFileSystem};
 use plimsoll::inspect::{
     self as engine, Depth, Finding, Outcome, Role, SegmentEntry, SegmentReport, Which,
 };
@@ -52,7 +53,11 @@ impl Inspect {
             Kind::File => self.file(as_json),
             Kind::Log => self.log(as_json),
             Kind::Folder => Err(Failure::usage(format!(
-                "{} only holds other logs: name the directory of one log, or the data directory",
+                "{} only holds other logs or folders: name the directory of one log, or the data directory",
+                self.path.display()
+            ))),
+            Kind::Spares => Err(Failure::usage(format!(
+                "{} holds spare files, not a log: name one file, or give the data directory to `pool`",
                 self.path.display()
             ))),
             Kind::Node if self.records || self.hex.is_some() => Err(Failure::usage(format!(
@@ -61,6 +66,7 @@ impl Inspect {
                 self.path.join("logs").display()
             ))),
             Kind::Node => {
+                super::store::check_ours(&self.path)?;
                 // Its outcome would read as that of the broker's data.
                 checks_for(&self.path, checks)?;
                 let report = engine::node(&OsFileSystem, &self.path, Depth::Ends, &settle);
@@ -155,8 +161,10 @@ impl Inspect {
 enum Kind {
     File,
     Log,
-    /// It has no files, but logs below it. As an empty log it would be called clean.
+    /// It has only folders. As an empty log it would be called clean.
     Folder,
+    /// As a log it would be called damaged.
+    Spares,
     Node,
 }
 
@@ -169,10 +177,15 @@ fn kind(path: &Path) -> Kind {
     }
     let entries = OsFileSystem.list(path).unwrap_or_default();
     let is_node = entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "logs");
-    let has_no_file = entries.iter().all(|entry| entry.kind == FileKind::Directory);
+    let is_folder = |entry: &DirEntry| {
+        entry.kind == FileKind::Directory && parse_segment_file(&entry.name).is_none()
+    };
+    let is_spares =
+        |real: PathBuf| real.ends_with("spares") && real.with_file_name("LAYOUT").is_file();
     match is_node {
         true => Kind::Node,
-        false if has_no_file && super::store::has_segment(path) => Kind::Folder,
+        false if path.canonicalize().is_ok_and(is_spares) => Kind::Spares,
+        false if !entries.is_empty() && entries.iter().all(is_folder) => Kind::Folder,
         false => Kind::Log,
     }
 }

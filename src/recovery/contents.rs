@@ -1,0 +1,89 @@
+//! Tells a data directory from the directory of another program.
+
+use crate::error::{DiskContext, DiskError};
+use crate::format::name::SEGMENT_SUFFIX;
+use crate::fs::{DirEntry, FileKind, FileSystem, list_visible};
+use std::path::{Path, PathBuf};
+
+/// The folders of a data directory.
+pub(crate) const DIRS: [&str; 4] = ["logs", "spares", "trash", "quarantine"];
+
+/// Whose files a directory holds.
+///
+/// Only `LAYOUT` or a segment file shows that the files are ours. Other programs have a `LOCK` or a folder `logs` too, and a start
+/// would empty their `trash` and `spares`.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// Nobody's.
+    Empty,
+    /// The engine's, perhaps of a first start that did not finish.
+    Ours,
+    /// Another program's. The path names one of them, relative to the directory.
+    Foreign(PathBuf),
+}
+
+impl Contents {
+    /// Looks at a directory, and changes nothing.
+    ///
+    /// # Errors
+    /// A folder cannot be listed.
+    pub fn of(fs: &dyn FileSystem, dir: &Path) -> Result<Self, DiskError> {
+        let mut entries = list_visible(fs, dir).disk("list", dir)?;
+        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+        if has("LAYOUT") {
+            return Ok(Self::Ours);
+        }
+        let has_begun = has("LOCK") || has("logs");
+        // A file system that was just made has `lost+found`.
+        entries.retain(|entry| {
+            !["LOCK", "LAYOUT.tmp", "lost+found"].iter().any(|name| entry.name == *name)
+        });
+        let is_segment =
+            |entry: &DirEntry| entry.name.as_encoded_bytes().ends_with(SEGMENT_SUFFIX.as_bytes());
+        for entry in entries.iter().filter(|entry| entry.name == "logs" || entry.name == "spares") {
+            if find_file(fs, dir, entry, &is_segment)?.is_some() {
+                return Ok(Self::Ours);
+            }
+        }
+        // A power cut in a first start may keep any of the folders, but they are empty then.
+        for entry in &entries {
+            if !has_begun && !DIRS.iter().any(|name| entry.name == *name) {
+                return Ok(Self::Foreign(PathBuf::from(&entry.name)));
+            }
+            if let Some(file) = find_file(fs, dir, entry, &|_| true)? {
+                // A first start that runs meanwhile writes `LAYOUT` before any other file.
+                let is_ours = fs.metadata(&dir.join("LAYOUT")).is_ok();
+                return Ok(if is_ours { Self::Ours } else { Self::Foreign(file) });
+            }
+        }
+        Ok(if has_begun { Self::Ours } else { Self::Empty })
+    }
+
+    /// Says why a directory with this foreign file is refused.
+    #[must_use]
+    pub fn refusal(file: &Path) -> String {
+        format!(
+            "not a data directory: it has no LAYOUT or segment files, and holds {}",
+            file.display()
+        )
+    }
+}
+
+/// Finds a wanted file or link: `entry` itself, or one below it. The result is relative to `dir`, which holds `entry`.
+fn find_file(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    entry: &DirEntry,
+    is_wanted: &dyn Fn(&DirEntry) -> bool,
+) -> Result<Option<PathBuf>, DiskError> {
+    if entry.kind != FileKind::Directory {
+        return Ok(is_wanted(entry).then(|| PathBuf::from(&entry.name)));
+    }
+    let dir = dir.join(&entry.name);
+    for inner in list_visible(fs, &dir).disk("list", &dir)? {
+        if let Some(found) = find_file(fs, &dir, &inner, is_wanted)? {
+            return Ok(Some(Path::new(&entry.name).join(found)));
+        }
+    }
+    Ok(None)
+}
