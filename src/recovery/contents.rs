@@ -33,13 +33,19 @@ impl Contents {
         if has("LAYOUT") {
             return Ok(Self::Ours);
         }
-        let has_begun = has("LOCK") || has("logs");
+        let has_logs = has("logs");
+        let has_begun = has_logs || has("LOCK");
         // A file system that was just made has `lost+found`.
         entries.retain(|entry| {
             !["LOCK", "LAYOUT.tmp", "lost+found"].iter().any(|name| entry.name == *name)
         });
-        let is_segment =
-            |entry: &DirEntry| entry.name.as_encoded_bytes().ends_with(SEGMENT_SUFFIX.as_bytes());
+        // The segment files below are those of a data directory that is itself named `logs`.
+        let inner = Path::new("logs").join("LAYOUT");
+        if has_logs
+            && fs.metadata(&dir.join(&inner)).is_ok_and(|found| found.kind == FileKind::File)
+        {
+            return Ok(Self::Foreign(inner));
+        }
         for entry in entries.iter().filter(|entry| entry.name == "logs" || entry.name == "spares") {
             if find_file(fs, dir, entry, &is_segment)?.is_some() {
                 return Ok(Self::Ours);
@@ -63,10 +69,16 @@ impl Contents {
     #[must_use]
     pub fn refusal(file: &Path) -> String {
         format!(
-            "not a data directory: it has no LAYOUT or segment files, and holds {}",
+            "not a data directory: it has no LAYOUT or logs of its own, and holds {}",
             file.display()
         )
     }
+}
+
+/// Whether it is named as a segment or a spare is: a number, and the suffix.
+fn is_segment(entry: &DirEntry) -> bool {
+    let number = entry.name.to_str().and_then(|name| name.strip_suffix(SEGMENT_SUFFIX));
+    number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
 /// Finds a wanted file or link: `entry` itself, or one below it. The result is relative to `dir`, which holds `entry`.

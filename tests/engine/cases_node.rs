@@ -297,11 +297,13 @@ fn case_K1_steps_of_the_wall_clock_change_stamps_and_nothing_else() {
 
 #[test]
 fn a_directory_of_another_program_is_refused_although_it_has_our_folder_names() {
-    let foreign: [&[&str]; 5] = [
+    let foreign: [&[&str]; 7] = [
         &["logs/app.log", "trash/letter.txt", "spares/notes.txt", "README"],
         &["logs/", "trash/old/letter.txt"],
         &["logs/2026/app.log"],
         &["trash/letter.txt"],
+        &["logs/LAYOUT", "logs/logs/orders/00000000000000000000.seg", "trash/letter.txt"],
+        &["logs/run/sample.seg", "trash/letter.txt"],
         &["LOCK", "CURRENT", "trash/letter.txt"],
     ];
     for names in foreign {

@@ -92,6 +92,9 @@ fn a_folder_named_logs_makes_a_data_directory_only_with_segment_files() {
         assert!(run(dir, line, 3).contains("not a data directory"));
     }
     assert!(dir.join("home/trash/letter.txt").exists());
+    fs::create_dir(dir.join("project")).unwrap();
+    fs::write(dir.join("project/.env"), "mine").unwrap();
+    assert!(run(dir, "inspect project", 3).contains("neither a data directory nor a log's"));
 
     run(dir, "append data orders", 0);
     for name in ["data/LAYOUT", "data/LOCK"] {

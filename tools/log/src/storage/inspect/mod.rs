@@ -17,7 +17,7 @@ use crate::storage::broker::{Checks, checks_for};
 use anstyle::Style;
 use clap::Args;
 use plimsoll::Offset;
-use plimsoll::format::name::parse_segment_file;
+use plimsoll::format::name::{SEGMENT_SUFFIX, parse_segment_file};
 use plimsoll::fs::{DirEntry, FileKind, FileSystem, OsFileSystem};
 use plimsoll::inspect::{
     self as engine, Depth, Finding, Outcome, Role, SegmentEntry, SegmentReport, Which,
@@ -52,6 +52,14 @@ impl Inspect {
         match kind(&self.path) {
             Kind::File => self.file(as_json),
             Kind::Log => self.log(as_json),
+            Kind::Other => Err(Failure::new(
+                Exit::Io,
+                format!(
+                    "{} is neither a data directory nor a log's directory",
+                    self.path.display()
+                ),
+            )
+            .with_file(&self.path)),
             Kind::Folder => Err(Failure::usage(format!(
                 "{} only holds other logs or folders: name the directory of one log, or the data directory",
                 self.path.display()
@@ -165,26 +173,32 @@ enum Kind {
     Folder,
     /// As a log it would be called damaged.
     Spares,
+    /// It has no file of a log, and is not where logs are.
+    Other,
     Node,
 }
 
-/// A directory with `LAYOUT` or `logs` in it is a data directory, any other one a log's. What is no directory, or cannot
+/// A directory with `LAYOUT` or `logs` in it is a data directory, one with segment files a log's. What is no directory, or cannot
 /// be listed, is for the look at files to tell.
 fn kind(path: &Path) -> Kind {
     match OsFileSystem.metadata(path) {
         Ok(found) if found.kind == FileKind::Directory => {}
         _ => return Kind::File,
     }
-    let entries = OsFileSystem.list(path).unwrap_or_default();
+    let Ok(entries) = OsFileSystem.list(path) else { return Kind::Log };
     let is_node = entries.iter().any(|entry| entry.name == "LAYOUT" || entry.name == "logs");
     let is_folder = |entry: &DirEntry| {
         entry.kind == FileKind::Directory && parse_segment_file(&entry.name).is_none()
     };
-    let is_spares =
-        |real: PathBuf| real.ends_with("spares") && real.with_file_name("LAYOUT").is_file();
+    let is_of_log = |entry: &DirEntry| entry.name.to_string_lossy().contains(SEGMENT_SUFFIX);
+    let real = path.canonicalize().unwrap_or_default();
+    let is_among_logs = real.ancestors().any(|folder| folder.ends_with("logs"));
     match is_node {
         true => Kind::Node,
-        false if path.canonicalize().is_ok_and(is_spares) => Kind::Spares,
+        false if real.ends_with("spares") && real.with_file_name("LAYOUT").is_file() => {
+            Kind::Spares
+        }
+        false if !is_among_logs && !entries.iter().any(is_of_log) => Kind::Other,
         false if !entries.is_empty() && entries.iter().all(is_folder) => Kind::Folder,
         false => Kind::Log,
     }
