@@ -81,7 +81,7 @@ impl Entry {
     /// While memory for connections is short, idle ones end early. Otherwise leaked ones would lock out workers and probes.
     pub(super) fn by_memory(&self, timers: &Timers) -> Timers {
         let is_short =
-            |front: &Arc<Front>| !front.service.memory_account().admits_connection(false);
+            |front: &Arc<Front>| front.service.memory_account().has_too_many_connections();
         match self.front.get().is_some_and(is_short) {
             true => Timers { idle: timers.idle.min(Duration::from_secs(1)), ..*timers },
             false => *timers,

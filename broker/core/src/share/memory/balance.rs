@@ -104,6 +104,11 @@ impl Balance {
         let margin = self.limit / if is_http { 32 } else { 64 };
         connections < self.limit / 16 || self.used < self.hard + margin
     }
+
+    /// This ends well below the use at which connections are refused. Otherwise closing idle ones would make room for only a few.
+    pub(super) const fn has_too_many_connections(&self, connections: u64) -> bool {
+        connections >= self.limit / 16 && self.free() == 0
+    }
 }
 
 #[cfg(test)]
@@ -120,6 +125,15 @@ mod tests {
             state,
             unreported: 0,
         }
+    }
+
+    #[test]
+    fn idle_connections_are_closed_until_memory_is_free_again() {
+        let using = |used| with(StateBytes { entries: 0, queues: 0 }, used * MIB);
+        assert!(using(260).admits_connection(200 * MIB, false));
+        assert!(using(260).has_too_many_connections(200 * MIB));
+        assert!(!using(254).has_too_many_connections(200 * MIB));
+        assert!(!using(290).has_too_many_connections(18 * MIB), "they may always have a 16th");
     }
 
     /// Queues fail one after another. Gives what each has taken.

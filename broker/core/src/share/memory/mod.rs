@@ -225,6 +225,11 @@ impl MemoryAccount {
         self.balance().has_too_many_unread(self.charged(Use::Deliveries))
     }
 
+    /// No memory is free, and connections hold so much that idle ones should end.
+    pub fn has_too_many_connections(&self) -> bool {
+        self.balance().has_too_many_connections(self.charged(Use::Connections))
+    }
+
     /// Whether a connection, a channel or a consumer may begin. An operator needs HTTP, so that is refused last.
     pub fn admits_connection(&self, is_http: bool) -> bool {
         self.balance().admits_connection(self.charged(Use::Connections), is_http)
