@@ -81,7 +81,8 @@ class Connections(unittest.TestCase):
                 return b"200 OK" in connection.recv(100)
 
         self.assertFalse(all(is_admitted() for _ in range(3_500)))
-        self.assertIn("no memory for another connection", node.program.log())
+        # Another thread of the broker writes the log, so the line may come after the refusal.
+        until(lambda: "no memory for another connection" in node.program.log())
         # The ordinary timer would close them after 60 s.
         until(lambda: time.sleep(0.5) or all(is_admitted() for _ in range(100)), 30)
 
