@@ -47,6 +47,8 @@ BINARY = {"messages": 1, "ack": 2}
 STREAM = 3
 FRAMES = "application/vnd.plimsoll.frames"
 PERIODIC = ["Owner>::tick", "::take_turn", "::sample_memory"]
+# A tick starts these on other threads: it saves idempotency keys, and reads a log for expired messages. Deliveries do not use this reader.
+PERIODIC += ["::dedup_log::write", "DedupIndex::carried", "logs::reader::Reader::next"]
 CALLS = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.M)
 KEYS = itertools.count()
 
