@@ -3,6 +3,7 @@
 import signal
 import socket
 import threading
+import time
 
 from case import Case, drain, letters_to, pump, take
 from pika import BasicProperties
@@ -140,7 +141,8 @@ class Arguments(Case):
             first, second, third = channels = [self.channel() for _ in range(3)]
             first.basic_qos(prefetch_count=2)
             second.basic_qos(prefetch_count=4)
-            got = [consume(of, queue) for of in channels]
+            # Nodes compare in whole milliseconds when their consumers came, so each comes in a later one.
+            got = [time.sleep(0.002) or consume(channel, queue) for channel in channels]
             self.fill(third, queue, 6)
             pump(first, lambda got=got: got[0] == numbers(2))
             counts = third.queue_declare(queue, passive=True).method
