@@ -51,6 +51,7 @@ PERIODIC = ["Owner>::tick", "::take_turn", "::sample_memory"]
 PERIODIC += ["::dedup_log::write", "DedupIndex::carried", "logs::reader::Reader::next"]
 CALLS = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.M)
 KEYS = itertools.count()
+PROFILES = itertools.count(1)
 
 Counts = dict[str, tuple[int, int]]
 
@@ -180,7 +181,7 @@ class Counter:
         subprocess.run(["vgdb", f"--vgdb-prefix={self.scratch}/pipe", f"--pid={self.pid}", "dump"], check=True, capture_output=True)
         newest = max(Path(self.scratch).glob("out.*"), key=lambda file: int(file.suffix[1:]))
         if "KEEP" in os.environ:
-            shutil.copy(newest, Path(os.environ["KEEP"], f"{newest.suffix[1:]}-{row}"))
+            shutil.copy(newest, Path(os.environ["KEEP"], f"{next(PROFILES)}-{row}"))
         profile = newest.read_text()
         instructions, allocations = int(profile.rpartition("totals: ")[2]), sum(map(int, CALLS.findall(profile)))
         return {row: (round(instructions / messages), round(allocations / messages))}
@@ -253,14 +254,18 @@ def count(program: str) -> Counts:
     symbols = subprocess.run(["nm", "--demangle", program], check=True, capture_output=True, text=True).stdout
     if inlined := [name for name in PERIODIC if name not in symbols]:
         sys.exit(f"periodic work would be counted, because the program has no function {inlined[0]}")
+    return {row: values for workload in WORKLOADS for row, values in count_workload(program, workload).items()}
+
+
+def count_workload(program: str, workload: tuple[bool, int, int, int, int]) -> Counts:
+    """On a new broker. A shared one would move the messages of all workloads to their queues' logs, in whichever row filled its file."""
     with tempfile.TemporaryDirectory() as scratch:
         options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
         # Counting begins switched on, so these switch it off.
         periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
         flags = ["--log-level", "off", "--threads", "1", *TIMEOUTS]
         with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=flags)) as broker:
-            counter = Counter(broker, scratch)
-            return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
+            return Counter(broker, scratch).rows(*workload)
 
 
 def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
