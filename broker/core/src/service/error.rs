@@ -206,9 +206,10 @@ impl From<&Fault> for Error {
         };
         let details = details(fault).map(Box::new);
         let retry_after = matches!(fault, Fault::ThrottlesFull(_)).then_some(THROTTLES_FULL_HINT);
-        // The logs of a deposed owner have the engine's errors, and none of those is about a handover.
-        let said =
-            fault.to_string().replace("the log is open for reading only: its shard", "its shard");
+        // A cluster's logs have the engine's errors, and none of those is about a handover or a repair.
+        let said = ["its shard", "this node"].iter().fold(fault.to_string(), |said, subject| {
+            said.replace(&format!("the log is open for reading only: {subject}"), subject)
+        });
         Self { refusal, details, retry_after, ..Self::new(ErrorKind::Fault(fault.kind()), said) }
     }
 }
@@ -216,5 +217,23 @@ impl From<&Fault> for Error {
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
         Self::from(&fault)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plimsoll::error::Stopped;
+
+    #[test]
+    fn a_handover_or_a_repair_is_not_called_a_read_only_log() {
+        let message = |why: &str| {
+            Error::from(Fault::Unavailable(Stopped::ReadOnly(why.into()).to_string().into()))
+                .message
+        };
+        for why in ["its shard is changing its owner", "this node lacks record 19"] {
+            assert_eq!(&*message(why), why);
+        }
+        assert!(message("the disk refuses writes").contains("open for reading only"));
     }
 }

@@ -228,7 +228,7 @@ impl Loader {
         if runtime.unreadable.is_none() && !shard.store.is_deposed() {
             tracing::error!(queue = %runtime.meta.name, %error, "a queue's log cannot be opened");
         }
-        runtime.unreadable = Some((error.to_string(), again));
+        runtime.unreadable = Some((error.queue_trouble(), again));
         // It has messages, and the queue would seem empty: it is tried until it opens. A load tries by itself.
         if shard.mode == Mode::Running && shard.stopping.is_none() {
             self.open(shard, queue, band, Some(OPEN_AGAIN));

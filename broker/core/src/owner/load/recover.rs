@@ -54,6 +54,11 @@ impl LoadError {
     pub(super) fn is_no_space(&self) -> bool {
         matches!(self, Self::Open(NotWhole::Open(OpenError::Disk(disk))) if disk.is_no_space())
     }
+
+    /// What clients and operators are told while a log that holds messages does not open.
+    pub(super) fn queue_trouble(&self) -> String {
+        format!("a log of the queue cannot be read: {self}")
+    }
 }
 
 /// A shard as it was found.
@@ -228,7 +233,7 @@ pub(crate) fn load(
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::error!(queue = %runtime.meta.name, %error, "a queue's log cannot be opened");
-                    runtime.unreadable = Some((error.to_string(), Duration::ZERO));
+                    runtime.unreadable = Some((error.queue_trouble(), Duration::ZERO));
                     let total = state.queue(id).map_or(0, |queue| confirmed_bytes(queue, band));
                     let mut lane = Lane::new(LaneState::Opening, total);
                     (lane.exists, lane.unseen, lane.unmoved) = (true, true, young);

@@ -85,15 +85,8 @@ fn a_node_that_has_lost_entries_elects_nobody_and_is_repaired() {
     assert_eq!(nodes.drain(3, "jobs"), sent);
 }
 
-#[test]
-fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
-    let nodes = Nodes::three();
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
-    let mut sent = texts(20);
-    publish(&nodes, 1, &sent);
-    let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":32,"lease_ms":600000}"#).json();
-    let receipts =
-        Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|of| &of["receipt"]));
+/// Damages a message in all three copies, and waits until the cluster shows that. Gives the places.
+fn damage_all_copies(nodes: &Nodes) -> [(PathBuf, u64); 3] {
     let places = [1, 2, 3].map(|node| {
         until("the messages are in their log", || find(&nodes.home(node), "message 7;"))
     });
@@ -105,24 +98,16 @@ fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
             of["catching_up"]["error"].as_str().is_some_and(|why| why.contains("damaged"))
         })
     });
-    let nack = json!({ "receipts": receipts, "delay_ms": 0 }).to_string();
-    nodes.ask(1, "POST /queue/jobs/nack", &nack).has(200);
-    ask_once(
-        nodes.url(1),
-        "POST /queue/jobs/receive",
-        r#"{"max":32,"wait_ms":500,"lease_ms":1000}"#,
-    );
-    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
-    // One whole copy is enough.
-    write_at(&places[2], "message");
-    for node in [1, 2] {
-        until("a repair", || find(&nodes.home(node), "message 7;"));
-    }
+    places
+}
+
+/// Waits until the repaired queue has delivered these messages, and no others.
+fn assert_all_come(nodes: &Nodes, mut sent: Vec<String>) {
     nodes.whole();
     let mut got = Vec::new();
     until("all come again", || {
         let reply = ask_once(nodes.url(3), "POST /queue/jobs/receive", r#"{"max":32}"#);
-        // A queue waits a second before it repeats a read that has failed.
+        // A queue waits up to 2 s before it reads or opens a log again after a failure.
         let waits = reply.text().contains("cannot be read") || testkit::is_failover(reply.text());
         if reply.status == 503 && waits {
             return false;
@@ -136,6 +121,52 @@ fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
     got.sort();
     sent.sort();
     assert_eq!(got, sent);
+}
+
+#[test]
+fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
+    let nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let sent = texts(20);
+    publish(&nodes, 1, &sent);
+    let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":32,"lease_ms":600000}"#).json();
+    let receipts =
+        Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|of| &of["receipt"]));
+    let places = damage_all_copies(&nodes);
+    let nack = json!({ "receipts": receipts, "delay_ms": 0 }).to_string();
+    nodes.ask(1, "POST /queue/jobs/nack", &nack).has(200);
+    ask_once(
+        nodes.url(1),
+        "POST /queue/jobs/receive",
+        r#"{"max":32,"wait_ms":500,"lease_ms":1000}"#,
+    );
+    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
+    // One whole copy is enough.
+    write_at(&places[2], "message");
+    for node in [1, 2] {
+        until("a repair", || find(&nodes.home(node), "message 7;"));
+    }
+    assert_all_come(&nodes, sent);
+}
+
+#[test]
+fn a_new_owner_says_that_its_damaged_copy_cannot_be_read_and_delivers_after_the_repair() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let sent = texts(20);
+    publish(&nodes, 1, &sent);
+    let places = damage_all_copies(&nodes);
+    let (owner, other) = nodes.owner_and_other("jobs");
+    nodes.kill(owner);
+    let refusal = until("the new owner refuses", || {
+        let reply = ask_once(nodes.url(other), "POST /queue/jobs/receive", "{}");
+        (!testkit::is_failover(reply.text())).then_some(reply)
+    });
+    assert!(refusal.text().contains("cannot be read"), "{refusal:?}");
+    assert!(refusal.has(503).header("retry-after").is_some());
+    write_at(&places[other - 1], "message");
+    nodes.start(owner);
+    assert_all_come(&nodes, sent);
 }
 
 /// The node has the file open, so it can still read it.
