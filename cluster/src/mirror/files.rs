@@ -35,6 +35,10 @@ impl Local {
         self.base + self.log.head().0
     }
 
+    pub(super) fn is_damaged(&self) -> bool {
+        matches!(self.log.stopped(), Some(plimsoll::error::Stopped::Damaged(_)))
+    }
+
     /// A sentence, if its oldest files are gone too early.
     pub(super) fn lacks_start(&self, held: &Held) -> Option<String> {
         let (floor, head) = (held.floor, self.head());

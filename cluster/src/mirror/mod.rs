@@ -164,6 +164,13 @@ impl State {
             (None, None) => (0, Vec::new()),
         }
     }
+
+    /// Whether a leader has to fetch records before it serves. It does not wait for a damaged log, which takes no records until it is
+    /// repaired: other queues can do without that log. But all queues need the small logs.
+    fn must_fetch(&self, layout: Layout) -> bool {
+        let is_damaged = |name| self.locals.get(name).is_some_and(Local::is_damaged);
+        self.lacking().1.iter().any(|(name, _)| (layout.is_small)(name) || !is_damaged(name))
+    }
 }
 
 /// One shard on this node, whether it has a copy or not.
@@ -292,7 +299,7 @@ impl Mirrors {
         }
     }
 
-    /// Waits until this node leads a shard, and has all its records.
+    /// Waits until this node leads a shard, and has all its records. It may lack those of a damaged log that is not small.
     pub async fn lead(&self, shard: ShardId) -> Lead {
         let Some(mirror) = self.get(shard) else { return std::future::pending().await };
         let mut leads = mirror.leads.subscribe();
@@ -300,7 +307,7 @@ impl Mirrors {
             leads.mark_unchanged();
             let lead = {
                 let state = mirror.state();
-                state.lead.clone().map(|lead| (lead, state.lacking().1.is_empty()))
+                state.lead.clone().map(|lead| (lead, !state.must_fetch(mirror.layout)))
             };
             match lead {
                 Some((lead, true)) => return lead,

@@ -59,6 +59,27 @@ fn damage_that_a_read_finds_is_shown_until_its_record_is_freed() {
     assert!(!replica.is_unfit());
 }
 
+#[tokio::test]
+async fn a_leader_waits_for_missing_records_but_not_for_those_of_a_damaged_log() {
+    let dir = tempfile::tempdir().unwrap();
+    damaged(dir.path()).close().unwrap();
+    let engine = Node::open(dir.path(), NodeOptions::default()).unwrap();
+    let mirrors = Mirrors::open(&engine, LAYOUT).unwrap();
+    let mut replica = mirrors.machine(SHARD, CopyId { node: NodeId(1), since: 1 });
+    for (name, serves) in [("a", true), ("missing", false)] {
+        let list = List { version: 1, logs: [(name.to_owned(), 0..20)].into() };
+        replica.restore(Position::default(), &list.encode()).unwrap();
+        replica.set_lead(Some(1));
+        assert!(mirrors.progress(SHARD).lacking > 0);
+        let lead = tokio::time::timeout(Duration::ZERO, mirrors.lead(SHARD)).await;
+        assert_eq!(lead.is_ok(), serves, "{name}");
+        if let Ok(lead) = lead {
+            let error = lead.open(&LogName::new(name).unwrap()).unwrap_err();
+            assert!(error.to_string().contains("damaged"), "{error}");
+        }
+    }
+}
+
 #[test]
 fn records_that_differ_from_the_committed_ones_are_found_and_never_read() {
     let dir = tempfile::tempdir().unwrap();
