@@ -20,7 +20,8 @@ says() {
     grep -qE "$1" "$SCRATCH/out" || fail "no \"$1\" in: $(<"$SCRATCH/out")"
 }
 
-# Data comes back from the device unchanged, also after a trim, and the trim gives memory back.
+# Data comes back from the device unchanged, also after a trim, and the trim gives memory back. XFS frees the blocks of a removed
+# file in the background, so the first trim may come too early.
 # shellcheck disable=SC2016 # The inner shell expands these.
 readonly ROUND_TRIP='set -e
     cd "$TMPDIR"
@@ -29,7 +30,12 @@ readonly ROUND_TRIP='set -e
     dd if="$1" of=kept bs=1M oflag=direct status=none
     dd if=/dev/zero of=removed bs=1M count=64 oflag=direct status=none
     before=$(resident)
-    rm removed && sync -f . && fstrim .
+    rm removed
+    for _ in {1..100}; do
+        sync -f . && fstrim .
+        [ $((before - $(resident))) -lt 64 ] || break
+        sleep 0.1
+    done
     echo "freed $((before - $(resident))) MiB"
     [ $((before - $(resident))) -ge 64 ]
     dd if=kept bs=1M iflag=direct status=none | cmp - "$1"'
