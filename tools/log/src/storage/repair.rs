@@ -86,10 +86,12 @@ impl Repair {
         if plan.is_empty() {
             return Ok(());
         }
-        Err(Failure::new(
-            Exit::Damage,
-            format!("{}: nothing was changed; --yes repairs it", self.dir.display()),
-        ))
+        let advice = match is_of_cluster(&self.dir) {
+            true => "start the node, which then repairs itself from the other nodes",
+            false => "--yes repairs it",
+        };
+        let sentence = format!("{}: nothing was changed; {advice}", self.dir.display());
+        Err(Failure::new(Exit::Damage, sentence))
     }
 }
 

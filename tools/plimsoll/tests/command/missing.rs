@@ -228,6 +228,15 @@ fn the_broker_starts_after_a_repair_of_the_first_idempotency_keys() {
 }
 
 #[test]
+fn the_plan_of_a_repair_does_not_advise_what_a_node_of_a_cluster_refuses() {
+    let dir = Dir::new();
+    let data = dir.data();
+    support::feed("append {} cluster/meta", &data, b"first\nsecond\n").exits(0);
+    damage(&data, "cluster/meta", "first");
+    run("repair {} cluster/meta", &data).exits(1).says(&["start the node", "repairs itself"]);
+}
+
+#[test]
 fn storage_commands_change_the_logs_of_a_broker_only_by_force() {
     let (dir, node) = (Dir::new(), Dir::new());
     served(&dir.data(), &["declare jobs", "publish jobs one"]);
