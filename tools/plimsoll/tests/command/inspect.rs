@@ -92,7 +92,9 @@ fn case_I2_every_kind_of_file_has_its_own_answer_and_no_panic() {
     run("inspect {}", &dir.file("empty.seg", b"")).exits(1).says(&["byte 0", "0 bytes", "512"]);
     run("inspect {}", &dir.file("zeroes.seg", &[0; 1 << 20])).exits(1).says(&["byte 0", "zeroes"]);
     run("inspect {}", &dir.file("random.seg", &urandom)).exits(1).says(&["byte 0", "magic"]);
-    run("inspect {}", &dir.path("missing.seg")).exits(3).says(&["missing.seg", "No such file"]);
+    let missing = run("inspect {}", &dir.path("missing.seg")).exits(3);
+    assert!(!missing.text().contains("0 bytes"), "{}", missing.text());
+    missing.says(&["missing.seg", "No such file"]);
     let spare = run("inspect {}", &golden("spare-with-leftovers.seg")).exits(0);
     assert!(spare.text().contains("spare, holds no messages"), "{}", spare.text());
     let spare = run("inspect {} --records --json", &golden("spare-with-leftovers.seg")).exits(0);

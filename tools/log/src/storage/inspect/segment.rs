@@ -18,7 +18,9 @@ type Line = (&'static str, String);
 
 /// Prints a file's report.
 pub(crate) fn print(report: &SegmentReport) -> Result<(), Failure> {
-    print_head(&report.path, &lines(report))?;
+    // The report on a file that could not be opened has only the defaults of an empty file.
+    let is_unread = report.outcome == Outcome::Unreadable && report.file_len == 0;
+    print_head(&report.path, &if is_unread { Vec::new() } else { lines(report) })?;
     print_end(&report.findings, report.outcome)
 }
 
