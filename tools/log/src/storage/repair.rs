@@ -87,7 +87,9 @@ impl Repair {
             return Ok(());
         }
         let advice = match is_of_cluster(&self.dir) {
-            true => "start the node, which then repairs itself from the other nodes",
+            true => {
+                "start the node, which then repairs itself from an undamaged replica. If the node exits with code 3, replace the node"
+            }
             false => "--yes repairs it",
         };
         let sentence = format!("{}: nothing was changed; {advice}", self.dir.display());

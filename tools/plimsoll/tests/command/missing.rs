@@ -233,7 +233,7 @@ fn the_plan_of_a_repair_does_not_advise_what_a_node_of_a_cluster_refuses() {
     let data = dir.data();
     support::feed("append {} cluster/meta", &data, b"first\nsecond\n").exits(0);
     damage(&data, "cluster/meta", "first");
-    run("repair {} cluster/meta", &data).exits(1).says(&["start the node", "repairs itself"]);
+    run("repair {} cluster/meta", &data).exits(1).says(&["start the node", "replace the node"]);
 }
 
 #[test]
