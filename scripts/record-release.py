@@ -148,7 +148,7 @@ def record_data(program, folder):
 
 
 def main():
-    commit = subprocess.run(["git", "rev-parse", "--short=7", "HEAD"], check=True, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+    commit = subprocess.run(["git", "rev-parse", "--short=8", "HEAD"], check=True, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if len(sys.argv) == 1:
         subprocess.run(["cargo", "build", "-p", "plimsoll-command"], check=True, cwd=ROOT)
     program = os.path.abspath(sys.argv[1]) if len(sys.argv) > 1 else str(TARGET / "debug/plimsoll")

@@ -10,7 +10,7 @@
 source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
 readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests CLONE=$SCRATCH/clone
-readonly RELEASES=(2173a34 24d5fc9 a2ae316) FULL=${PLIMSOLL_FULL:-0}
+readonly RELEASES=(2173a34 24d5fc9 a2ae316 f57e418b) FULL=${PLIMSOLL_FULL:-0}
 HOSTS=$TOOLS/hosts-$(python3 --version | tr -d ' ')
 cd "$ROOT"
 export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 SKIPPED=$TARGET/skipped.txt npm_config_prefer_offline=true

@@ -10,7 +10,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 (($# == 1)) || fail "usage: $0 PROGRAM | --no-run"
 [[ $1 == --no-run || -x $1 ]] || fail "$1 is no program"
 # Those with clusters. The nodes of 2173a34 have no RPC, so only they reach the modules named `legacy`.
-readonly RELEASES=(a2ae316 24d5fc9 2173a34) SKIPPED=77
+readonly RELEASES=(f57e418b a2ae316 24d5fc9 2173a34) SKIPPED=77
 
 # build COMMIT DIRECTORY: unoptimised and without scripts. The releases share their dependencies, and nothing with today's build.
 build() (

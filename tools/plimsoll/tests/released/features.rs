@@ -13,7 +13,7 @@ use std::process::Command;
 use std::sync::Arc;
 use testkit::until_long as until;
 
-const LAST: &str = "a2ae316";
+const LAST: &str = "f57e418b";
 
 /// Of the cluster, and of the webhook.
 const SECRET: &[u8] = b"a secret for this test and for nothing else";

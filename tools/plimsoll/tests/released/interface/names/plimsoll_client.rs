@@ -411,3 +411,4 @@ fn _530(a: plimsoll_client::Webhook) -> impl Clone + Eq + PartialEq + Send + Syn
 const _: () = { use plimsoll_client::WhenDuplicate as _0; };
 fn _532(a: &plimsoll_client::WhenDuplicate) { match a { plimsoll_client::WhenDuplicate::Keep | plimsoll_client::WhenDuplicate::Replace | plimsoll_client::WhenDuplicate::Debounce | _ => {} } }
 fn _533(a: plimsoll_client::WhenDuplicate) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _534<'s>(a0: &'s plimsoll_client::Queue, a1: &plimsoll_client::Delivery) -> plimsoll_client::Queue { <plimsoll_client::Queue>::for_job(a0, a1) }
