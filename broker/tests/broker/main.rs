@@ -20,6 +20,7 @@ mod keys;
 mod life;
 mod limits;
 mod lives;
+mod losses;
 mod message;
 mod missing;
 mod missing_crash;

@@ -110,7 +110,7 @@ fn load(
         // A backup needs neither, and both could fail a load.
         copy.put(&logs::dedup(shard), true, &[])?;
         copy.put(&logs::ends(shard), true, &[])?;
-        if owner::mend_events(copy, shard, &Vec::from_iter(queues.iter().map(|of| of.id)))? {
+        if owner::mend_events(copy, shard)? {
             note("events: finished messages may come again, and schedules may be missing");
         }
     }

@@ -73,8 +73,7 @@ pub struct Stamp {
 /// A message that is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveredItem {
-    /// Which delivery. The first one (attempt 1) takes the message out of its band's range: all before it in that band
-    /// was taken before, if that is delivered in the order of its log.
+    /// Which delivery. The first one (attempt 1) takes the message out of its band's range.
     pub id: DeliveryId,
     /// Its size by the one rule.
     pub bytes: u32,
@@ -211,8 +210,7 @@ pub enum Event {
         keep: bool,
         /// See [`Event::Delivered`].
         next_seq: Seq,
-        /// Which: each by its last delivery, or attempt 0 if there was none. Such a one takes itself out of its band's range,
-        /// and all before it were taken before.
+        /// Which: each by its last delivery, or attempt 0 if there was none. Such a one takes itself out of its band's range.
         items: Vec<DeliveredItem>,
     },
     /// Messages were copied to the shard's side log, and are read there from now on. Nothing else of them changes.

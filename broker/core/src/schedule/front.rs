@@ -55,13 +55,6 @@ pub(crate) struct Found {
     pub(crate) took: u64,
 }
 
-/// Passes over offsets without records: a repair has declared a gap there.
-fn pass_gap(state: &mut Queue, band: Band, from: Offset, to: Offset) {
-    for lost in from.max(state.cursor(band)).0..to.0 {
-        state.pass(Place { band, offset: Offset(lost) });
-    }
-}
-
 impl Look {
     /// Its messages will probably be delivered soon.
     pub(crate) const fn is_worth_keeping(&self) -> bool {
@@ -143,7 +136,7 @@ impl Schedule {
         let (mut next, mut swept) = (look.from, Vec::new());
         let classes = self.index.len();
         for (offset, label) in found.labels.into_iter().take_while(|(offset, _)| *offset < end) {
-            pass_gap(state, band, next, offset);
+            state.pass_gap(band, next..offset);
             next = offset.plus(1);
             let one = Candidate {
                 place: Place { band, offset },
@@ -160,7 +153,7 @@ impl Schedule {
                 return;
             }
         }
-        pass_gap(state, band, next, found.next.min(end));
+        state.pass_gap(band, next..found.next);
         let next = next.max(found.next.min(end));
         let front = self.fronts.entry(band).or_default();
         if !look.is_sweep {

@@ -135,7 +135,8 @@ impl Queue {
         self.tracked.insert(id.place, tracked);
     }
 
-    /// Takes a message that was never delivered out of its band's range; `false` if it is not in it.
+    /// Takes a message that was never delivered out of its band's range; `false` if it is not in it. Those in front of it stay:
+    /// the event that took them may be lost.
     pub(super) fn take_fresh(&mut self, item: &DeliveredItem) -> bool {
         let place = item.id.place;
         // The last offset of all has none behind it where the cursor could stand.
@@ -144,11 +145,7 @@ impl Queue {
         }
         let band = self.band_mut(place.band);
         band.consumed = band.consumed.saturating_add(u64::from(item.bytes));
-        if self.is_in_order(place.band) {
-            self.take_to(place);
-        } else {
-            self.take_out(place);
-        }
+        self.take_out(place);
         true
     }
 

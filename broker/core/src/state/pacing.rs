@@ -112,12 +112,12 @@ impl Queue {
         self.pacing.as_ref().is_some_and(|pacing| pacing.is_out_of_order)
     }
 
-    /// A message that is taken from this band takes all in front of it along.
+    /// Its messages leave in the order of the log. A node before 0.5.0 takes all in front of such a message along.
     pub(crate) fn is_in_order(&self, band: Band) -> bool {
         band.turn() == Turn::Arrival && !self.is_out_of_order()
     }
 
-    /// Whether an event that takes these messages, in this order, would take others along.
+    /// Whether an event that takes these messages, in this order, would take others along on such a node.
     pub(crate) fn would_skip(&self, places: impl Iterator<Item = Place> + Clone) -> bool {
         self.bands.keys().filter(|band| self.is_in_order(**band)).any(|band| {
             let fresh =

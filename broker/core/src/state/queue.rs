@@ -325,8 +325,8 @@ impl Queue {
         self.band_mut(band).consumed = consumed;
     }
 
-    /// Passes over records that cannot be read: what is before `to` is not delivered. Kept in memory only; the next delivery
-    /// behind it makes it last.
+    /// Passes over records that cannot be read: what is before `to` is not delivered. Kept in memory only, and by the next
+    /// snapshot.
     pub fn skip(&mut self, band: Band, to: Offset) {
         self.note_skipped();
         let state = self.band_mut(band);

@@ -13,6 +13,7 @@ use plimsoll::Offset;
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
 
 /// A message that waits for its time: when that is, in the boot clock's milliseconds, where it is, and its size. Ordered by these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,33 +117,19 @@ impl Queue {
         last.map_or(Offset(0), |last| last.plus(1)).max(self.cursor(band))
     }
 
-    /// Takes a message out of a band that is delivered in order, and with it all in front of it.
-    pub(super) fn take_to(&mut self, place: Place) {
-        self.index.note(place, false);
-        let state = self.bands.entry(place.band).or_default();
-        let next = state.cursor == place.offset;
-        state.cursor = place.offset.plus(1);
-        if !next && let Some(groups) = &mut self.groups {
-            groups.is_checked = false;
-        }
-        let Some(unordered) =
-            self.unordered.get_mut(&place.band).filter(|unordered| unordered.taken.len() > 0)
-        else {
-            return;
-        };
-        if !next {
-            unordered.taken.retain(state.cursor..Offset(u64::MAX));
-        }
-        state.cursor = unordered.taken.take_run(state.cursor);
-        state.taken = unordered.taken.len();
-    }
-
     /// Takes a message out of its band, and nothing that stands in front of it.
     pub(super) fn take_out(&mut self, place: Place) {
         self.index.note(place, false);
-        let unordered = self.unordered.entry(place.band).or_default();
-        unordered.taken.insert(place.offset);
         let state = self.bands.entry(place.band).or_default();
+        let is_next = state.cursor == place.offset;
+        state.cursor = state.cursor.plus(is_next.into());
+        if is_next && state.taken == 0 && place.band.turn() == Turn::Arrival {
+            return;
+        }
+        let unordered = self.unordered.entry(place.band).or_default();
+        if !is_next {
+            unordered.taken.insert(place.offset);
+        }
         state.cursor = unordered.taken.take_run(state.cursor);
         state.taken = unordered.taken.len();
         unordered.forget_due(place.offset.0, state.cursor);
@@ -187,12 +174,20 @@ impl Queue {
     pub fn restore_waiting(&mut self, band: Band, mut found: Vec<Waiting>) {
         let (mut next, end) =
             self.band(band).map_or_else(Default::default, |of| (of.cursor, of.end));
+        // A publish through the shard's log may have been confirmed since the log was read.
+        if let Some(known) = self.unordered.get(&band) {
+            let due = known.due.iter().map(|at| Waiting::new(Offset(*at), 0, 0));
+            let mut newer = Vec::from_iter(known.waiting.iter().map(|one| one.0).chain(due));
+            newer.retain(|one| found.last().is_none_or(|last| last.offset() < one.offset()));
+            newer.sort_unstable_by_key(|one| one.offset());
+            found.append(&mut newer);
+        }
         for one in &found {
             let offset = Offset(one.offset());
-            self.pass_over(band, next, offset.min(end));
+            self.pass_gap(band, next..offset);
             next = next.max(offset.plus(1));
         }
-        self.pass_over(band, next, end);
+        self.pass_gap(band, next..end);
         let from = self.cursor(band);
         let unordered = self.unordered.entry(band).or_default();
         let waits = |offset: u64| (from.0..end.0).contains(&offset) && !unordered.is_taken(offset);
@@ -205,10 +200,19 @@ impl Queue {
         unordered.sum();
     }
 
-    fn pass_over(&mut self, band: Band, from: Offset, to: Offset) {
-        for offset in from.0..to.0 {
-            self.pass(Place { band, offset: Offset(offset) });
+    /// Passes over offsets at which a reader has found no message: a repair has declared them lost, or they hold stubs. Kept in memory
+    /// only, and by the next snapshot.
+    pub(crate) fn pass_gap(&mut self, band: Band, gap: Range<Offset>) {
+        let Some(&BandState { cursor, end, .. }) = self.band(band) else { return };
+        let gap = gap.start.max(cursor)..gap.end.min(end);
+        if gap.is_empty() {
+            return;
         }
+        // One step for a long gap, such as all that a log has freed.
+        if gap.start == cursor && gap.end > cursor.plus(1) {
+            return self.skip(band, gap.end);
+        }
+        (gap.start.0..gap.end.0).for_each(|at| self.pass(Place { band, offset: Offset(at) }));
     }
 
     /// Passes over a record that cannot be read. Kept in memory only, and by the next snapshot.

@@ -243,7 +243,7 @@ impl Queue {
                     self.finish(id.place, How::Dead(reason), finished);
                 }
                 (Some(_), false) => self.finish(id.place, How::Purged, finished),
-                (None, _) if !is_fresh || !self.take_alone(item) => continue,
+                (None, _) if !is_fresh || !self.take_fresh(item) => continue,
                 (None, true) => {
                     self.insert(id.place, Tracked::new(id.seq, item.bytes, State::Leaving));
                 }
@@ -267,17 +267,5 @@ impl Queue {
                 });
             }
         }
-    }
-
-    /// Takes a message that was never delivered out of its band's range, and none of those in front of it.
-    fn take_alone(&mut self, item: &DeliveredItem) -> bool {
-        let place = item.id.place;
-        if self.was_taken(place) || place.offset.0 == u64::MAX {
-            return false;
-        }
-        let band = self.band_mut(place.band);
-        band.consumed = band.consumed.saturating_add(u64::from(item.bytes));
-        self.take_out(place);
-        true
     }
 }

@@ -3,10 +3,10 @@
 use super::save::{self, begin_cut, end_cut};
 use crate::api::{QueueId, Seq};
 use crate::catalogue::QueueEntry;
-use crate::event::{DeliveryId, Entry, Event, Stamp, ThrottleEvent};
+use crate::event::{Entry, Stamp};
 use crate::owner::command::{Cut, Saved};
 use crate::owner::load::LoadedShard;
-use crate::owner::shard::{LaneLog, Runtime, relocated_from};
+use crate::owner::shard::{LaneLog, Runtime, relocation_event};
 use crate::{backup, logs, message, outcome};
 use plimsoll::{LogName, Offset, Record};
 use plimsoll_cluster::mirror::{Log, SalvagedCopy};
@@ -22,49 +22,26 @@ fn records(copy: &SalvagedCopy, name: &str) -> impl Iterator<Item = Record> + us
     std::iter::from_fn(move || reader.as_mut()?.next().ok()?)
 }
 
-/// Rewrites a shard's events so that lost ones can only bring messages back. Says whether any is lost since the last whole snapshot.
-pub(crate) fn mend_events(
-    copy: &SalvagedCopy,
-    shard: u8,
-    queues: &[QueueId],
-) -> Result<bool, String> {
-    let name = logs::events(shard);
-    // In a queue that is in order, a delivery says that all messages before it have been taken.
-    let unordered = queues.iter().map(|&queue| {
-        Entry::Event(Event::Throttle { queue, change: ThrottleEvent::OutOfOrder(true) })
-    });
-    let mut entries = Vec::from_iter(unordered.clone());
+/// Rewrites a shard's events without the lost ones. Says whether any is lost since the last whole snapshot.
+pub(crate) fn mend_events(copy: &SalvagedCopy, shard: u8) -> Result<bool, String> {
+    let (name, mut entries) = (logs::events(shard), Vec::new());
     let (mut has_lost, mut is_snapshot_whole) = (true, false);
     for record in records(copy, &name) {
         if record.payload.is_empty() {
-            if std::mem::take(&mut is_snapshot_whole) || !has_lost {
-                entries.extend(unordered.clone());
-            }
-            has_lost = true;
+            (has_lost, is_snapshot_whole) = (true, false);
             continue;
         }
         let entry = Entry::decode(&record.payload).map_err(|why| format!("{name}: {why}"))?;
         match entry {
             Entry::SnapshotBegin { .. } => is_snapshot_whole = true,
             Entry::SnapshotEnd { .. } => has_lost &= !is_snapshot_whole,
-            Entry::Event(Event::Throttle { change: ThrottleEvent::OutOfOrder(false), .. })
-                if has_lost =>
-            {
-                continue;
-            }
             _ => {}
         }
         entries.push(entry);
     }
     // A lost event may have been the only one that named a message in the side log.
-    for record in records(copy, &logs::side(shard)).filter(|_| has_lost || copy.lacks_entries) {
-        if let (Some((queue, place)), Ok(head)) =
-            (relocated_from(&record), message::decode_head(&record.headers))
-        {
-            let items = vec![DeliveryId { seq: head.seq, place, attempt: 0 }];
-            entries.push(Entry::Event(Event::SetAside { queue, first: record.offset, items }));
-        }
-    }
+    let copies = records(copy, &logs::side(shard)).filter(|_| has_lost || copy.lacks_entries);
+    entries.extend(copies.filter_map(|copy| relocation_event(&copy)).map(Entry::Event));
     let mut payloads = vec![Vec::new(); entries.len()];
     entries.iter().zip(&mut payloads).for_each(|(entry, out)| entry.encode(out));
     copy.put(&name, true, &payloads).map(|()| has_lost)

@@ -136,6 +136,9 @@ impl Deliveries {
         let Some(Promoted { read, keys }) = read.filter(|_| shard.mode == Mode::Running) else {
             return FollowUp::Nothing;
         };
+        if let Some(mut state) = shard.state.queue_mut(queue) {
+            read.pass_gaps(&mut state);
+        }
         let ReadDone { mut found, lost, mut error, .. } = read;
         if error.is_some() && runtime.is_ordered() {
             // With entries they would pass the message that could not be read.
@@ -165,7 +168,7 @@ impl Deliveries {
                     own.receivers.redeliveries.insert(loaded.message.seq, loaded);
                 }
             }
-            // As with any other that was never delivered: there is nothing to keep of what is no message.
+            // A damaged record must not stand before all others for ever.
             lost.iter().for_each(|one| state.pass(one.place));
         }
         note_read(shard, queue, error);

@@ -42,7 +42,10 @@ impl Deliveries {
     }
 
     pub(super) fn read_done(&mut self, shard: &mut Shard<impl Sink>, read: ReadDone) -> FollowUp {
-        let ReadDone { queue, what, found, lost, error } = read;
+        if let Some(mut state) = shard.state.queue_mut(read.queue) {
+            read.pass_gaps(&mut state);
+        }
+        let ReadDone { queue, what, found, lost, error, .. } = read;
         note_read(shard, queue, error);
         let (Some(runtime), Some(own)) =
             (shard.queues.get_mut(&queue), self.queues.get_mut(&queue))
@@ -60,8 +63,7 @@ impl Deliveries {
                     let fits =
                         lane.ahead.next == Some(from) || lane.ahead.messages.is_empty() && is_next;
                     if fits {
-                        // Records that are no messages, or a gap that a repair declared.
-                        if found.is_empty() && next > from {
+                        if planted!("read_skips_ahead") && found.is_empty() && next > from {
                             skipped = Some((band, next));
                         }
                         let state = shard.state.queue(queue);
@@ -166,6 +168,8 @@ pub(super) fn read_ahead(shard: &mut Shard<impl Sink>, queue: QueueId, band: Ban
         return;
     }
     let Some(log) = lane.open().cloned() else { return };
+    // With nothing in memory, only the cursor says what is left.
+    lane.ahead.next.take_if(|_| lane.ahead.messages.is_empty());
     let from = lane.ahead.next.map_or(cursor, |next| next.max(cursor));
     lane.ahead.loading = true;
     let work = shard.block(move || {
@@ -236,9 +240,6 @@ pub(super) fn end_unreadable(
 }
 
 fn read_or_nothing(read: Option<ReadDone>, queue: QueueId, what: Read) -> Done {
-    let read = read.unwrap_or_else(|| {
-        // The reading thread panicked, which it has said itself.
-        ReadDone { queue, what, found: Vec::new(), lost: Vec::new(), error: None }
-    });
-    Done::Read(Box::new(read))
+    // Without a result the reading thread panicked, which it has said itself.
+    Done::Read(Box::new(read.unwrap_or_else(|| ReadDone::new(queue, what))))
 }

@@ -6,10 +6,12 @@ use crate::boot::Time;
 use crate::dedup::DedupIndex;
 use crate::event::{BadEvent, Entry, Place, YoungEntry};
 use crate::logs::Log;
+use crate::owner::shard::relocation_event;
 use crate::state::memory::Forecast;
 use crate::state::{self, Frame, Replay};
 use crate::tree::CollectTree;
 use crate::young::YoungReplay;
+use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Offset};
 use std::collections::HashSet;
 
@@ -75,16 +77,39 @@ pub(super) fn forecast(
 }
 
 /// The state after the last whole snapshot, which begins at `from`, and all later events. Earlier states may have been much larger.
+/// Also says whether a repair has declared some of these events lost.
 pub(super) fn replay(
     events: &Log,
     from: Offset,
     listed: &[Catalogued],
     time: &Time,
-) -> Result<state::Shard, LoadError> {
+) -> Result<(state::Shard, bool), LoadError> {
     let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
     let mut replay = Replay::new(catalogue, Frame::from(time.stamp()));
-    read_entries(events, from, &mut |_, entry| replay.take(entry))?;
-    Ok(replay.finish())
+    let mut count = 0;
+    read_entries(events, from, &mut |_, entry| {
+        count += 1;
+        replay.take(entry)
+    })?;
+    Ok((replay.finish(), from.plus(count) < events.durable()))
+}
+
+/// Tells the state of all copies in the side log. A lost event may have been the only one that named a copy.
+pub(super) fn find_relocated(
+    state: &mut state::Shard,
+    side: &Log,
+    time: &Time,
+) -> Result<(), LoadError> {
+    let read = |error| LoadError::Read { log: side.name().clone(), error };
+    let reader = match side.read_from(side.head()) {
+        Err(ReadError::Gone { next, .. }) => side.read_from(next),
+        other => other,
+    };
+    let (mut reader, frame) = (reader.map_err(read)?, Frame::from(time.stamp()));
+    while let Some(copy) = reader.next().map_err(read)? {
+        relocation_event(&copy).inspect(|event| state.apply(event, &frame));
+    }
+    Ok(())
 }
 
 /// The unmoved messages, and where snapshots begin. The keys of the messages go to `dedup`.

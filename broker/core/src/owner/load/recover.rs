@@ -1,7 +1,7 @@
 //! Loading a shard: its events since the last snapshot, the ends of its queues' logs, the live idempotency keys. Reads little,
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
-use super::events::{Snapshots, drop_unfinished, forecast, replay, scan};
+use super::events::{Snapshots, drop_unfinished, find_relocated, forecast, replay, scan};
 use super::high_water::HighWaterMarks;
 use super::memory::Needed;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
@@ -151,7 +151,7 @@ pub(crate) fn load(
     if !needed.fits() {
         return Err(LoadError::Memory(needed.into()));
     }
-    let mut state = replay(&events, from, &listed, time)?;
+    let (mut state, has_lost_events) = replay(&events, from, &listed, time)?;
     needed.release(entries.saturating_sub(state.entry_memory()));
     let mut lacks_memory = false;
     let (Files { fs, dir, .. }, name) = (&high_water.files, events.name().as_str());
@@ -167,6 +167,9 @@ pub(crate) fn load(
     let mut unmoved = Unmoved::new(young.is_used());
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
     let side_log = store.open(&crate::logs::side(layout.shard), true)?;
+    if has_lost_events {
+        find_relocated(&mut state, &side_log, time)?;
+    }
     let saved = restore_carried(&mut dedup, &dedup_log, time)?;
     let mut queues = ByQueue::default();
     let mut next_seq = ByQueue::default();
@@ -517,7 +520,7 @@ pub(super) fn confirm_log(
     let (from, to) = (queue.floor(band), log.head());
     if from < to {
         tracing::error!(log = %log.name(), %from, %to, "messages that were not finished are missing");
-        queue.skip(band, to);
+        queue.pass_gap(band, from..to);
     }
     let cursor = queue.cursor(band);
     // Behind the cursor a repair may have declared a gap, of as many offsets as the file could hold: nobody's depth.
@@ -525,7 +528,7 @@ pub(super) fn confirm_log(
         && let Err(ReadError::Gone { next: behind, .. }) = log.read_from(cursor)
     {
         tracing::error!(log = %log.name(), from = %cursor, to = %behind, "skipping messages that a repair declared lost");
-        queue.skip(band, behind);
+        queue.pass_gap(band, cursor..behind);
     }
     next
 }

@@ -46,7 +46,7 @@ pub(crate) use reserve::Blocked;
 pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, MOVERS, Shared};
-pub(super) use side_log::{relocated_from, unwrap_relocated, wrap_relocated};
+pub(super) use side_log::{relocation_event, unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 pub(super) use volume::Volume;
 pub(crate) use volume::VolumeSize;

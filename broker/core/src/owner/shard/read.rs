@@ -15,6 +15,7 @@ use crate::task::guarded_bytes;
 use bytes::Bytes;
 use plimsoll::error::{ReadError, Stopped};
 use plimsoll::{Offset, Record};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// How far a band is looked through for keys. A longer backlog goes through the scheduler.
@@ -32,7 +33,20 @@ pub(crate) struct ReadDone {
     pub(crate) found: Vec<Loaded>,
     /// What is no message of ours, or was truncated.
     pub(crate) lost: Vec<Wanted>,
+    /// Where the log holds no message. A damaged record is lost, but is no gap.
+    pub(crate) gaps: Vec<(Band, Range<Offset>)>,
     pub(crate) error: Option<ReadError>,
+}
+
+impl ReadDone {
+    pub(crate) const fn new(queue: QueueId, what: Read) -> Self {
+        Self { queue, what, found: Vec::new(), lost: Vec::new(), gaps: Vec::new(), error: None }
+    }
+
+    /// Keeps the queue from waiting for messages that this read has shown not to exist.
+    pub(crate) fn pass_gaps(&self, state: &mut Queue) {
+        self.gaps.iter().for_each(|(band, gap)| state.pass_gap(*band, gap.clone()));
+    }
 }
 
 /// What was read.
@@ -208,24 +222,24 @@ pub(crate) fn read_range(
     from: Offset,
     (most, bytes_max): (usize, usize),
 ) -> ReadDone {
-    let mut done = ReadDone {
-        queue,
-        what: Read::Ahead { band, from, next: from },
-        found: Vec::new(),
-        lost: Vec::new(),
-        error: None,
-    };
-    let mut next = from;
-    let mut bytes = 0;
+    let mut done = ReadDone::new(queue, Read::Ahead { band, from, next: from });
+    let (mut next, mut bytes) = (from, 0);
+    let mut after_message = from;
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
         next = reader.position();
         while done.found.len() < most && bytes < bytes_max {
-            let Some(record) = reader.next()? else { break };
+            let Some(record) = reader.next()? else {
+                next = next.max(reader.position());
+                break;
+            };
             let offset = record.offset;
             next = offset.plus(1);
             match message_of(band, record) {
                 Ok(loaded) => {
+                    done.gaps
+                        .extend((after_message < offset).then_some((band, after_message..offset)));
+                    after_message = next;
                     bytes += loaded.bytes();
                     done.found.push(loaded);
                 }
@@ -237,6 +251,7 @@ pub(crate) fn read_range(
         }
         Ok(())
     })();
+    done.gaps.extend((after_message < next).then_some((band, after_message..next)));
     done.error = result.err();
     done.what = Read::Ahead { band, from, next };
     done
@@ -257,7 +272,7 @@ fn read_within(
     (mut bytes, mut failures): (usize, usize),
 ) -> ReadDone {
     let mut found = Vec::new();
-    let mut lost = Vec::new();
+    let (mut lost, mut gaps) = (Vec::new(), Vec::new());
     let mut failed = None;
     // A reader that stands at the next message saves the search for it.
     let mut last: Option<(Band, LaneReader<'_>)> = None;
@@ -283,23 +298,22 @@ fn read_within(
             }
             (None, None) => continue,
         };
-        match record {
-            Ok(Some(record)) if record.offset == at => match message_of(place.band, record) {
-                Ok(loaded) => {
-                    bytes = bytes.saturating_sub(loaded.bytes().max(256));
-                    found.push(loaded);
-                }
-                Err(_) => lost.push(one),
-            },
-            Ok(_)
-            | Err(ReadError::Gone { .. } | ReadError::Damaged(_) | ReadError::Beyond { .. }) => {
-                lost.push(one);
+        let message = |record: Record| message_of(place.band, record).ok();
+        match record.map(|record| record.filter(|record| record.offset == at).and_then(message)) {
+            Ok(Some(loaded)) => {
+                bytes = bytes.saturating_sub(loaded.bytes().max(256));
+                found.push(loaded);
             }
+            Ok(None) | Err(ReadError::Gone { .. } | ReadError::Beyond { .. }) => {
+                lost.push(one);
+                gaps.push((place.band, at..at.plus(1)));
+            }
+            Err(ReadError::Damaged(_)) => lost.push(one),
             Err(error) => (failed, failures) = (Some(error), failures - 1),
         }
     }
     let (queue, what) = (sources.queue, Read::Again(places));
-    ReadDone { queue, what, found, lost, error: failed }
+    ReadDone { queue, what, found, lost, gaps, error: failed }
 }
 
 /// Reads single messages, up to the bounds of the look-ahead. Blocks.

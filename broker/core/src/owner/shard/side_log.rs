@@ -1,7 +1,8 @@
 //! The records of the side log: copies of messages, each with whose it is.
 
 use crate::api::{Band, QueueId};
-use crate::event::Place;
+use crate::event::{DeliveryId, Event, Place};
+use crate::message::decode_head;
 use plimsoll::{Offset, Record};
 
 /// What stands before the payload of a copy: queue, band, offset, and when it was published.
@@ -17,11 +18,12 @@ pub(crate) fn wrap_relocated(queue: QueueId, place: Place, record: &Record) -> V
     payload
 }
 
-/// Whose copy it is.
-pub(crate) fn relocated_from(copy: &Record) -> Option<(QueueId, Place)> {
+/// The event that says where this copy is.
+pub(crate) fn relocation_event(copy: &Record) -> Option<Event> {
     let number = |at: usize| Some(u64::from_le_bytes(*copy.payload.get(at..)?.first_chunk()?));
-    let band = Band::stored(*copy.payload.get(8)?)?;
-    Some((QueueId(number(0)?), Place { band, offset: Offset(number(9)?) }))
+    let place = Place { band: Band::stored(*copy.payload.get(8)?)?, offset: Offset(number(9)?) };
+    let items = vec![DeliveryId { seq: decode_head(&copy.headers).ok()?.seq, place, attempt: 0 }];
+    Some(Event::SetAside { queue: QueueId(number(0)?), first: copy.offset, items })
 }
 
 /// The record as it was in its queue's log, if the copy is of that place.

@@ -24,6 +24,7 @@ fn a_backlog_of_a_hundred_million_has_no_entries() {
     assert!(small[0].len() < 40, "{} bytes", small[0].len());
     // One behind all of them, and one before.
     bench.deliver(&[id(LOW, 0, 1)], None);
+    bench.queue_mut().pass_gap(LOW, Offset(1)..Offset(count - 1));
     bench.deliver(&[id(LOW, count - 1, 1)], None);
     assert_eq!(bench.queue().tracked.len(), 2);
     assert!(bench.shard.snapshot()[0].len() < 120);

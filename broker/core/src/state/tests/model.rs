@@ -159,7 +159,7 @@ pub(super) struct Model {
     pub(super) max_attempts: u32,
     /// Bytes that were passed over in each band, and still count.
     pub(super) passed: [u64; Band::COUNT],
-    /// First offset that events, or the last snapshot, do not say is passed.
+    /// First offset that no purge and no snapshot says is passed.
     pub(super) durable: [u64; Band::COUNT],
     pub(super) begun: [u64; Band::COUNT],
 }

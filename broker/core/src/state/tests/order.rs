@@ -78,6 +78,7 @@ fn q4_counts_and_bytes_are_those_of_what_is_held() {
 fn q4_skipped_records_never_make_bytes_too_few() {
     let mut bench = Bench::with(10);
     let size = u64::from(SIZE);
+    bench.queue_mut().pass_gap(LOW, Offset(0)..Offset(4));
     bench.deliver(&[id(LOW, 4, 1)], None);
     assert_eq!(bench.counts().ready, 5);
     // The four before it are counted until it is known that they are gone.
@@ -85,6 +86,7 @@ fn q4_skipped_records_never_make_bytes_too_few() {
     bench.queue_mut().correct(LOW, 5 * size);
     assert_eq!(bench.queue().bytes(), 6 * size);
     bench.queue_mut().correct(LOW, 0);
+    bench.queue_mut().pass_gap(LOW, Offset(5)..Offset(9));
     bench.deliver(&[id(LOW, 9, 1)], None);
     assert_eq!(bench.queue().bytes(), 2 * size, "nothing is left but what is in flight");
     bench.publish(LOW, 3);
@@ -112,13 +114,21 @@ fn older_news_of_what_is_confirmed_changes_nothing() {
 #[test]
 fn records_that_cannot_be_read_are_passed_over_up_to_the_end_and_not_back() {
     let mut bench = Bench::with(5);
-    bench.queue_mut().skip(LOW, Offset(3));
+    bench.queue_mut().pass_gap(LOW, Offset(0)..Offset(3));
     assert_eq!(bench.planned(9), [id(LOW, 3, 1), id(LOW, 4, 1)]);
-    bench.queue_mut().skip(LOW, Offset(1));
+    bench.queue_mut().pass_gap(LOW, Offset(0)..Offset(1));
     assert_eq!(bench.queue().cursor(LOW), Offset(3));
-    bench.queue_mut().skip(LOW, Offset(100));
+    bench.queue_mut().pass_gap(LOW, Offset(3)..Offset(100));
     assert_eq!(bench.queue().cursor(LOW), Offset(5), "what is not published yet is not skipped");
     assert_eq!(bench.counts().ready, 0);
+}
+
+#[test]
+fn a_delivery_takes_no_message_in_front_of_it() {
+    let mut bench = Bench::with(4);
+    bench.deliver(&[id(LOW, 2, 1)], None);
+    assert_eq!(Vec::from_iter(bench.queue().untaken(LOW)), [0, 1, 3].map(Offset));
+    assert_eq!(bench.queue().floor(LOW), Offset(0));
 }
 
 #[test]

@@ -203,14 +203,10 @@ impl World {
             message.consumer = consumer;
             items.push(DeliveredItem { id: message.last(), bytes: message.bytes });
         }
-        // What cannot be read is passed: by a delivery behind it, or by the owner that read to the end of the range.
+        // What cannot be read is passed by the owner that has read it, and by no event.
         for band in model.bands() {
             let taken = places.iter().filter(|place| place.band == band);
             let Some(end) = taken.map(|place| place.offset.0 + 1).max() else { continue };
-            let delivered = items.iter().filter(|item| item.id.place.band == band);
-            let durable = delivered.map(|item| item.id.place.offset.0 + 1).max().unwrap_or(0);
-            let slot = &mut model.durable[index(band)];
-            *slot = (*slot).max(durable);
             let passed = model.messages.iter_mut().filter(|message| {
                 message.place.band == band
                     && message.place.offset.0 < end
@@ -230,9 +226,9 @@ impl World {
             next_seq: self.next_seq(queue),
             items,
         });
-        let ends = places.iter().map(|place| (place.band, place.offset.plus(1)));
-        for (band, end) in ends {
-            self.shard.queue_mut(id_of(queue)).unwrap().skip(band, end);
+        for place in places.into_iter().filter(|place| !self.models[queue].at(*place).readable) {
+            let gap = place.offset..place.offset.plus(1);
+            self.shard.queue_mut(id_of(queue)).unwrap().pass_gap(place.band, gap);
         }
     }
 
@@ -359,17 +355,10 @@ impl World {
         for place in places {
             let message = model.at(place);
             items.push(DeliveredItem { id: message.last(), bytes: message.bytes });
-            let fresh = message.is == Is::Fresh;
             match (keep, message.attempts()) {
                 (true, _) => message.die(reason, at_ms),
-                (false, 0) if fresh => message.is = Is::Passed,
-                // It has come back from a move, so it may stand behind the cursor. Its event outlasts a restart all the same.
                 (false, 0) => message.is = Is::Purged,
                 (false, _) => message.is = Is::DeadPurged(reason),
-            }
-            let durable = &mut model.durable[index(place.band)];
-            if fresh {
-                *durable = (*durable).max(place.offset.0 + 1);
             }
         }
         let (queue, next_seq) = (id_of(queue), self.next_seq(queue));

@@ -7,8 +7,8 @@ use crate::event::{Place, Stamp};
 use crate::owner::deliver::read::{end_unreadable, may_read, note_read};
 use crate::owner::deliver::{Deliveries, Done, FollowUp, Sink};
 use crate::owner::shard::{
-    AHEAD_BYTES, IN_ORDER_MESSAGES, LOOK_BYTES, Loaded, Mode, ReadDone, Shard, Sources, Wanted,
-    message_of, read_up_to, wanted,
+    AHEAD_BYTES, IN_ORDER_MESSAGES, LOOK_BYTES, Loaded, Mode, ReadDone, Shard, Sources, message_of,
+    read_up_to, wanted,
 };
 use crate::schedule::{Found, Look, Unread};
 use crate::state::Phase;
@@ -152,10 +152,8 @@ impl Deliveries {
         looks: Vec<Looked>,
         singles: Option<(Unread, ReadDone)>,
     ) {
-        let lost = singles
-            .as_ref()
-            .map(|(_, read)| give_up_lost(shard, queue, &read.lost))
-            .unwrap_or_default();
+        let lost =
+            singles.as_ref().map(|(_, read)| give_up_lost(shard, queue, read)).unwrap_or_default();
         let (now, mut error) = (shard.time.boot_us(), None);
         let Some(rules) = self.pacing(queue).map(|of| Arc::clone(&of.rules)) else { return };
         let Some((scheduler, mut state)) = self.scheduler(shard, queue) else { return };
@@ -181,7 +179,7 @@ impl Deliveries {
     }
 
     fn picks_read(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId, read: ReadDone) {
-        let lost = give_up_lost(shard, queue, &read.lost);
+        let lost = give_up_lost(shard, queue, &read);
         note_read(shard, queue, read.error);
         let Some((scheduler, state)) = self.scheduler(shard, queue) else { return };
         scheduler.is_fetching = false;
@@ -238,11 +236,13 @@ pub(super) fn start_read(
 }
 
 /// Gives up messages that cannot be read for good, and names them. One that was moved meanwhile is read again.
-fn give_up_lost(shard: &mut Shard<impl Sink>, queue: QueueId, lost: &[Wanted]) -> Vec<Place> {
-    let Some(mut state) = shard.state.queue_mut(queue).filter(|_| !lost.is_empty()) else {
+fn give_up_lost(shard: &mut Shard<impl Sink>, queue: QueueId, read: &ReadDone) -> Vec<Place> {
+    let Some(mut state) = shard.state.queue_mut(queue).filter(|_| !read.lost.is_empty()) else {
         return Vec::new();
     };
-    let lost: Vec<_> = lost.iter().filter(|one| one.stayed(&state)).map(|one| one.place).collect();
+    read.pass_gaps(&mut state);
+    let lost: Vec<_> =
+        read.lost.iter().filter(|one| one.stayed(&state)).map(|one| one.place).collect();
     let mut dead = Vec::new();
     for place in &lost {
         match state.phase(*place) {
