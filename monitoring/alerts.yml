@@ -78,6 +78,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "Queue {{ $labels.queue }} cannot be read or written"}
+      - alert: PlimsollMessagesMissing
+        expr: plimsoll_queue_missing_messages != 0
+        labels: {severity: critical}
+        annotations: {summary: "Queue {{ $labels.queue }} misses confirmed messages, and keeps its files"}
       - alert: PlimsollQueueWithoutConsumer
         expr: plimsoll_queue_ready > 0 and plimsoll_queue_consumers == 0 and plimsoll_queue_paused == 0
         for: 10m

@@ -93,6 +93,16 @@ tests:
             exp_annotations: {summary: "Queue jobs cannot be read or written"}
   - interval: 1m
     input_series:
+      - {series: 'plimsoll_queue_missing_messages{queue="jobs"}', values: '_x10 256x30'}
+    alert_rule_test:
+      - {alertname: PlimsollMessagesMissing, eval_time: 9m, exp_alerts: []}
+      - alertname: PlimsollMessagesMissing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, queue: jobs}
+            exp_annotations: {summary: "Queue jobs misses confirmed messages, and keeps its files"}
+  - interval: 1m
+    input_series:
       - {series: 'plimsoll_queue_ready{queue="jobs"}', values: '7x40'}
       - {series: 'plimsoll_queue_consumers{queue="jobs"}', values: '1x10 0x30'}
       - {series: 'plimsoll_queue_paused{queue="jobs"}', values: '0x40'}

@@ -24,7 +24,7 @@ PAGES = {
     "jobs": r"/jobs|/workers$",
     "amqp": r"/amqp/",
     "schedules": r"/schedules",
-    "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|pause|resume)$",
+    "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|reconcile|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",
     "publish": r"^POST .*/messages$",
     "binary": r"/connection$",

@@ -365,3 +365,67 @@ fn the_full_disk_test_finds_each_planted_fault_of_the_reserve() {
         fail::remove(fault);
     }
 }
+
+/// A cursor passes messages by mistake. In their own log their files are kept, and in the shard's log they become no stubs.
+#[cfg(debug_assertions)]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_broker_keeps_the_messages_that_a_cursor_has_passed() {
+    use plimsoll_broker::api::{Reconcile, Seq};
+    for action in [Some(Reconcile::Redeliver), Some(Reconcile::Release), None] {
+        let _alone = fail::FailScenario::setup();
+        let (fs, jobs) = (disk(1), name("jobs"));
+        let start = || {
+            Broker::start(BrokerOptions { shard_log: ShardLog::Always, ..options(&fs.process()) })
+        };
+        let mut done = std::collections::BTreeSet::new();
+        let mut drain = async |broker: &Broker| {
+            while broker.balance(&jobs).await.unwrap().held > 0 {
+                for one in receive(broker, &jobs, 32, Duration::ZERO).await {
+                    done.insert(one.message.seq.0);
+                    common::ack(broker, &jobs, &one.receipt).await;
+                }
+            }
+            done.len() as u64
+        };
+        let fill = async |broker: &Broker, batches| {
+            for _ in 0..batches {
+                broker.publish(&jobs, vec![message(&"x".repeat(1_000)); 32]).await.unwrap();
+            }
+        };
+        let broker = start().await.unwrap();
+        declare(&broker, &jobs).await;
+        fill(&broker, 16).await;
+        broker.cancel(&jobs, Seq(publish(&broker, &jobs, "cancelled").await)).await.unwrap();
+        broker.stop().await;
+        drop(broker);
+
+        fail::cfg("planted_read_skips_ahead", "return").unwrap();
+        let broker = start().await.unwrap();
+        let missing = 512 - drain(&broker).await;
+        assert!(missing > 0);
+        // Later files would be freed, and snapshots make the mistake last.
+        fill(&broker, 4).await;
+        drain(&broker).await;
+        broker.stop().await;
+        drop(broker);
+        fail::remove("planted_read_skips_ahead");
+
+        let broker = start().await.unwrap();
+        let is_alerted = || broker.attention().iter().any(|item| item.reason == "balance");
+        until_long("there is an alert", async || is_alerted()).await;
+        assert_eq!(broker.balance(&jobs).await.unwrap().missing, missing.cast_signed());
+        match action {
+            Some(action) => assert_eq!(broker.reconcile(&jobs, action).await.unwrap().missing, 0),
+            None => drop(broker.purge(&jobs, false).await.unwrap()),
+        }
+        let lost = 640 - drain(&broker).await;
+        let balance = broker.balance(&jobs).await.unwrap();
+        assert_eq!(lost, if action == Some(Reconcile::Redeliver) { 0 } else { missing });
+        assert_eq!((balance.released + balance.purged, balance.gaps.min(2)), (lost, balance.gaps));
+        until_long("the alert ends and the files are freed", async || {
+            !is_alerted() && broker.show(&jobs).await.unwrap().bytes_on_disk < 200_000
+        })
+        .await;
+        broker.stop().await;
+    }
+}

@@ -23,7 +23,7 @@ pub const VALUES_MAX: usize = 48 << 20;
 
 /// The newest format of frames, entries and records that this version reads. A version that adds a kind raises it, and writes that kind
 /// only when [`Meta::format`] has reached it.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
 
 /// What a node says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

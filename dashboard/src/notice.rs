@@ -10,6 +10,7 @@ pub(crate) fn text(query: &Params) -> Option<String> {
     Some(match query.get("done") {
         "declared" => "The queue is declared.".to_owned(),
         "paused" => "Delivery was paused. The queue still accepts messages.".to_owned(),
+        "reconciled" => "The balance is right again.".to_owned(),
         "resumed" => "Delivery was resumed.".to_owned(),
         "sent" => format!("Message {number} was stored."),
         "purged" => format!("Purged {messages}."),

@@ -196,7 +196,7 @@ fn who_only_watches_gets_no_button_and_no_payload() {
 #[test]
 fn nothing_is_deleted_without_the_typed_name_or_by_get() {
     run(async {
-        for action in ["purge", "purge-dead", "delete"] {
+        for action in ["purge", "purge-dead", "reconcile", "delete"] {
             let viewer = Viewer::admin();
             let address = format!("/ui/queue/{action}?name=a%2Fb&until_ms=5");
             assert_eq!(viewer.ask("POST", &address, "typed=a").await.status(), 400);
@@ -207,6 +207,22 @@ fn nothing_is_deleted_without_the_typed_name_or_by_get() {
             assert_eq!(viewer.calls("/queue/a%2Fb"), 0);
             assert_eq!(viewer.ask("POST", &address, "typed=a%2Fb").await.status(), 303);
             assert_eq!(viewer.calls("/queue/a%2Fb"), 1);
+        }
+    });
+}
+
+#[test]
+fn a_wrong_balance_is_shown_with_its_remedies() {
+    run(async {
+        for missing in [0, 256] {
+            let mut balance = json!(plimsoll_broker::api::Balance::default());
+            (balance["acknowledged"], balance["missing"]) = (json!(1_234), json!(missing));
+            let queue = full::<QueueResponse>(json!({ "name": "jobs", "balance": balance }));
+            let viewer = Viewer { answers: json!({ "jobs": queue }), ..Viewer::admin() };
+            let page = viewer.get("/ui/queue?name=jobs").await;
+            assert!(page.contains("<dt>Acknowledged</dt><dd>1,234</dd>"), "{page}");
+            assert!(page.contains(&format!("<dt>Missing</dt><dd>{missing}</dd>")));
+            assert_eq!(page.contains("/ui/queue/reconcile"), missing > 0);
         }
     });
 }

@@ -82,6 +82,7 @@ pub(super) enum Endpoint {
     Trace,
     Redrive,
     Purge,
+    Reconcile,
     Pause,
     Resume,
     Explain,

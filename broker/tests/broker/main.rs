@@ -10,6 +10,7 @@
 mod audit;
 mod back;
 mod backup;
+mod balance;
 mod dead;
 mod failing;
 mod fairness;

@@ -110,9 +110,9 @@ pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};
 pub use pacer::{NotReady, PacedBy, Pacer};
 pub use publish::{Dropped, Published, Publisher, PublisherBuilder, Tally};
 pub use queue::{
-    Audit, AuditEntry, Consumer, Counts, Dead, DeadPage, Declared, DeliveryMode, Explained, Found,
-    MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings, QueueSummary, QueueView,
-    Redriven, Stay, Totals, Waits,
+    Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, DeliveryMode,
+    Explained, Found, MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings,
+    QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
 };
 pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use queue::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};

@@ -26,7 +26,7 @@ pub(super) async fn declare(view: &View, form: &Params) -> Outcome {
 
 pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
     let (name, id) = (view.query.get("name"), view.query.get("id"));
-    if matches!(action, "purge" | "purge-dead" | "delete") {
+    if matches!(action, "purge" | "purge-dead" | "reconcile" | "delete") {
         check_typed(name, form.get("typed"))?;
     }
     let (method, rest, body) = match action {
@@ -37,6 +37,7 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
             let body = json!({ "only": "dead", "filter": filter(&view.query)? });
             (Method::POST, "/purge".into(), body)
         }
+        "reconcile" => (Method::POST, "/reconcile".into(), json!({ "action": form.get("action") })),
         "redrive" => (Method::POST, "/redrive".into(), json!({ "filter": filter(&view.query)? })),
         "redrive-one" => (Method::POST, "/redrive".into(), json!({ "ids": [id] })),
         "redrive-all" => (Method::POST, "/redrive".into(), json!({ "all": true })),
@@ -52,6 +53,7 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
     match action {
         "pause" => done(name, "paused", ""),
         "resume" => done(name, "resumed", ""),
+        "reconcile" => done(name, "reconciled", ""),
         "purge" | "purge-dead" => done(name, "purged", &parse::<Purged>(&said)?.purged.to_string()),
         "cancel" | "cancel-running" => {
             let CancelledResponse { id, was } = parse(&said)?;

@@ -41,6 +41,20 @@ pub(super) fn send(name: &str) -> Markup {
     }
 }
 
+pub(super) fn reconcile(name: &str) -> Markup {
+    html! {
+        details #reconcile.card open {
+            summary { "Reconcile the missing messages" }
+            p { "The broker keeps the files that may hold them. If you deliver those again, finished messages in them come again too. If you release them, the missing messages are gone for good." }
+            form.fields method="post" action=(action(name, "reconcile")) {
+                (typed(name))
+                button name="action" value="redeliver" { "Deliver again" }
+                button.danger name="action" value="release" { "Release" }
+            }
+        }
+    }
+}
+
 pub(super) fn purge(name: &str) -> Markup {
     html! {
         details #purge.card {

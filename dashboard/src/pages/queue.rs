@@ -85,9 +85,11 @@ async fn summary(
         div #throttles data-live { (queue_tables::throttles(view, queue)) }
         (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
         div #finished data-live { (finished) }
+        div #balance data-live { (queue_tables::balance(queue)) }
         @if view.is_page() {
             (queue_tables::settings(view, queue))
             @if view.may(Right::Publish) { (controls::send(name)) }
+            @if view.may(Right::Declare) && queue.balance.is_some_and(|balance| balance.missing != 0) { (controls::reconcile(name)) }
             @if view.may(Right::Declare) { (controls::purge(name)) (controls::delete(name)) }
         }
     }

@@ -45,6 +45,33 @@ pub(super) fn consumers(said: &ConsumersResponse) -> Markup {
     }
 }
 
+pub(super) fn balance(queue: &QueueResponse) -> Markup {
+    let Some(balance) = queue.balance else { return html! {} };
+    let usual = [
+        ("Confirmed", balance.confirmed),
+        ("Held", balance.held),
+        ("Acknowledged", balance.acknowledged),
+        ("Cancelled", balance.cancelled),
+        ("Purged", balance.purged),
+        ("Expired", balance.expired),
+        ("Dropped", balance.dropped),
+        ("Moved", balance.moved),
+        ("Missing", balance.missing.unsigned_abs()),
+    ];
+    let rare = [("Released", balance.released), ("Gaps in the logs", balance.gaps)];
+    html! {
+        section.card {
+            h2 { "Balance" }
+            p { "Each confirmed message is still held, or has left for one of these causes." }
+            dl.pairs {
+                @for (label, number) in usual.into_iter().chain(rare.into_iter().filter(|(_, number)| *number > 0)) {
+                    dt { (label) } dd { (count(number)) }
+                }
+            }
+        }
+    }
+}
+
 pub(super) fn throttles(view: &View, queue: &QueueResponse) -> Markup {
     let rows = html! {
         @for throttle in queue.throttles.iter().map(|active| &active.throttle) {

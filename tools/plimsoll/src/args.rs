@@ -141,7 +141,7 @@ impl Cli {
             Command::Backup(backup) => backup.run(self.json),
             Command::Settings(settings) => settings.run(self.json),
             Command::Ready(ready) => ready.run(self.json),
-            Command::Storage(storage) => storage.run(self.json, Some(checks::findings)),
+            Command::Storage(storage) => storage.run(self.json, Some(checks::ALL)),
             Command::Pressure(pressure) => pressure.run(self.json),
             #[cfg(target_os = "linux")]
             Command::Bench(bench) => bench.run(self.json),

@@ -5,6 +5,7 @@
 )]
 
 mod args;
+mod balance;
 mod manual;
 mod remote;
 mod serve;

@@ -12,7 +12,7 @@ pub struct AuditEntry {
     pub id: u64,
     /// When, Unix milliseconds.
     pub at_ms: u64,
-    /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `cancel`, `run`, `limits`, `rates`, `demote`, `token`, `cluster`,
+    /// `declare`, `delete`, `pause`, `resume`, `purge`, `reconcile`, `redrive`, `cancel`, `run`, `limits`, `rates`, `demote`, `token`, `cluster`,
     /// `backup`, `restore`, `schedule`, `dead_trimmed` or `pressure`.
     pub action: String,
     /// The queue, if it was done to one.

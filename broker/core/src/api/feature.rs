@@ -11,6 +11,8 @@ pub enum Feature {
     /// Priority 10, a single active consumer, and length limits that count only ready messages.
     AmqpArguments,
     Backups,
+    /// Snapshots have the balances of queues, and a wrong one can be reconciled.
+    Balances,
     Debounce,
     DelayHeader,
     Groups,
@@ -78,6 +80,7 @@ impl Feature {
             | Self::TenantPartitions
             | Self::TransferConflicts
             | Self::WebhookOptions => 3,
+            Self::Balances => 4,
             #[cfg(test)]
             Self::Trial => plimsoll_cluster::meta::FORMAT + 1,
         }

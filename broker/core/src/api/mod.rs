@@ -3,6 +3,7 @@
 mod attention;
 mod attributes;
 mod audit;
+mod balance;
 mod band;
 pub(crate) mod bounds;
 mod by_queue;
@@ -32,6 +33,7 @@ mod webhook;
 pub use attention::AttentionItem;
 pub use attributes::Attributes;
 pub use audit::{AuditEntry, Audited};
+pub use balance::{Balance, Reconcile};
 pub use band::{Band, Turn};
 pub(crate) use by_queue::{ByQueue, IdHasher};
 pub use config::{ExtraSettings, QueueConfig};

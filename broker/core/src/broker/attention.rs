@@ -42,6 +42,7 @@ impl Broker {
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
         storage
             .chain(self.cluster_attention())
+            .chain(self.unbalanced().into_iter().map(of_unbalanced))
             .chain(full)
             .chain(self.throttles_attention())
             .chain(letters)
@@ -101,6 +102,15 @@ fn of_queue(
 fn of_trouble((queue, why, since_ms): (QueueName, String, u64)) -> AttentionItem {
     let detail = format!("queue {:?} cannot be read or written: {why}", queue.as_str());
     of_queue("storage", Level::Hard.name(), &queue, since_ms, detail)
+}
+
+fn of_unbalanced((queue, missing, since_ms): (QueueName, i64, u64)) -> AttentionItem {
+    let detail = format!(
+        "queue {:?} misses {}, and keeps its files until `plimsoll queue reconcile` delivers them again or releases them",
+        queue.as_str(),
+        counted(missing.unsigned_abs(), "confirmed message")
+    );
+    of_queue("balance", Level::Hard.name(), &queue, since_ms, detail)
 }
 
 fn of_full(FullQueue { name, since_ms, limit, max }: FullQueue) -> AttentionItem {

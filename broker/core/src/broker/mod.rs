@@ -61,10 +61,10 @@ pub use usage::{deduct_finished, without_base};
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
-    Attributes, Consumer, Declaration, Declared, Deleted, Exemptions, Explained, ExtraSettings,
-    Fault, Feature, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings,
-    QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled,
-    StoredMessage, Verb, bounds,
+    Attributes, Balance, Consumer, Declaration, Declared, Deleted, Exemptions, Explained,
+    ExtraSettings, Fault, Feature, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId,
+    QueueSettings, QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, Reconcile,
+    SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
@@ -152,6 +152,11 @@ impl Broker {
     #[must_use]
     pub fn troubled(&self) -> Vec<(QueueName, String, u64)> {
         self.inner.registry.troubled()
+    }
+
+    /// Queues whose balance is wrong, by name: how many messages are missing, and since when in Unix milliseconds.
+    pub(crate) fn unbalanced(&self) -> Vec<(QueueName, i64, u64)> {
+        self.inner.registry.unbalanced()
     }
 
     pub(crate) fn is_troubled(&self, name: &QueueName) -> bool {
@@ -427,11 +432,11 @@ impl Broker {
         Ok(self.show_all(name).await?.0)
     }
 
-    /// The same with its extra settings.
+    /// The same with its extra settings and its balance.
     pub(crate) async fn show_all(
         &self,
         name: &QueueName,
-    ) -> Result<(QueueView, ExtraSettings), Fault> {
+    ) -> Result<(QueueView, ExtraSettings, Balance), Fault> {
         self.look(name, Command::Show).await
     }
 
@@ -608,6 +613,24 @@ impl Broker {
         let action = if paused { Action::Pause } else { Action::Resume };
         self.ask_audited(name, action, move |queue, answer| Command::Pause(queue, paused, answer))
             .await
+    }
+
+    /// What became of a queue's messages.
+    ///
+    /// # Errors
+    /// No such queue.
+    pub async fn balance(&self, name: &QueueName) -> Result<Balance, Fault> {
+        Ok(self.show_all(name).await?.2)
+    }
+
+    /// Delivers the missing messages of a queue again, or releases them, and gives the new balance. A right balance stays as it is.
+    ///
+    /// # Errors
+    /// No such queue, or of storage.
+    pub async fn reconcile(&self, name: &QueueName, action: Reconcile) -> Result<Balance, Fault> {
+        self.check_upgraded(Feature::Balances, "a queue can be reconciled").await?;
+        let command = move |queue, answer| Command::Reconcile(queue, action, answer);
+        self.ask_audited(name, Action::Reconcile, command).await
     }
 
     /// Why publishers and receivers wait (Q7).

@@ -217,6 +217,9 @@ impl Owner {
         shard.drive_journal();
         shard.advance_results();
         observer.report(shard, publishes);
+        if shard.wants_reload() && shard.mode == Mode::Running && shard.journal.is_idle() {
+            shard.mode = Mode::Draining;
+        }
     }
 
     /// Nothing happens here by time alone, for now: an owner without work does not wake up forty times a second.

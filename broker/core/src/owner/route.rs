@@ -8,6 +8,7 @@ use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
 use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive, Verb};
 use crate::state::Queue;
+use crate::state::balance::Cause;
 use std::sync::Arc;
 
 /// A command that visits more messages than this runs on another thread.
@@ -132,12 +133,15 @@ impl Owner {
             Command::Redrive(queue, ids, answer) => {
                 dead::redrive(shard, publishes, deliveries, queue, ids, answer)
             }
+            Command::Reconcile(queue, action, answer) => {
+                reclaim::reconcile(shard, deliveries, queue, action, answer)
+            }
             Command::Purge(queue, dead, answer) => deliveries.purge(shard, queue, dead, answer),
             Command::PurgeDead(queue, ids, answer) => {
-                dead::purge_dead(shard, queue, ids.as_deref(), true, answer)
+                dead::purge_dead(shard, queue, ids.as_deref(), Cause::Purged, answer)
             }
             Command::RemoveMoved(queue, ids, answer) => {
-                dead::purge_dead(shard, queue, Some(&ids), false, answer)
+                dead::purge_dead(shard, queue, Some(&ids), Cause::Moved, answer)
             }
             Command::AckWithResult(queue, receipt, result, answer) => {
                 shard.set_result(Some(result));

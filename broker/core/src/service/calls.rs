@@ -9,10 +9,11 @@ use super::serve::unless_deposed;
 use super::tries::Tries;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
-    ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
+    ActiveThrottle, Balance, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, MessageView, Moved,
-    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, RunNow, Running, ScheduleDefinition,
-    ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
+    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, Reconcile, RunNow, Running,
+    ScheduleDefinition, ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView,
+    Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::{ConsumerName, QueueName};
@@ -116,6 +117,8 @@ calls! {
     Manage, Write, Queue: delete(wanted: Option<IfMatch>) -> (Deleted, bool);
     /// Stops delivery, or lets it go on.
     Manage, Write, Queue: pause(is_paused: bool) -> Paused;
+    /// Delivers the missing messages of a queue again, or releases them.
+    Manage, Write, Queue: reconcile(action: Reconcile) -> Balance;
     /// Why publishers and receivers wait.
     ShowQueues, Read, Queue: explain() -> Explained;
     /// Who received lately.

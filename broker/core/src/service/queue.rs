@@ -4,8 +4,8 @@ use super::caller::Local;
 use super::{Caller, Error, lately, rights, settings};
 use crate::access::Right;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Paused, QueueConfig,
-    QueueSettings, QueueThrottles, QueueTotals, QueueView, is_default,
+    Balance, Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Paused, QueueConfig,
+    QueueSettings, QueueThrottles, QueueTotals, QueueView, Reconcile, is_default,
 };
 use crate::broker::QueueHistory;
 use crate::name::QueueName;
@@ -69,6 +69,8 @@ pub struct QueueReport {
     pub shard: Option<u8>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub extra: ExtraSettings,
+    #[serde(default)]
+    pub balance: Option<Balance>,
 }
 
 impl Caller {
@@ -130,16 +132,16 @@ fn keeps_changing() -> Error {
 }
 
 impl Local<'_> {
-    async fn concealed(&self) -> Result<(QueueView, ExtraSettings), Fault> {
-        let (mut view, extra) = self.broker.show_all(self.name).await?;
+    async fn concealed(&self) -> Result<(QueueView, ExtraSettings, Balance), Fault> {
+        let (mut view, extra, balance) = self.broker.show_all(self.name).await?;
         view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
-        Ok((view, extra))
+        Ok((view, extra, balance))
     }
 
     async fn view(&self) -> Result<View, Fault> {
-        let (QueueView { settings: base, summary, .. }, extra) = self.concealed().await?;
+        let (QueueView { settings: base, summary, .. }, extra, _) = self.concealed().await?;
         Ok(View { settings: QueueConfig { base, extra }, revision: summary.revision })
     }
 
@@ -285,8 +287,9 @@ impl Local<'_> {
     }
 
     pub(super) async fn report(&self) -> Result<QueueReport, Error> {
-        let (view, extra) = self.concealed().await?;
+        let (view, extra, balance) = self.concealed().await?;
         Ok(QueueReport {
+            balance: view.summary.trouble.is_none().then_some(balance),
             view,
             extra,
             totals: self.broker.totals_of(self.name)?,
@@ -321,6 +324,10 @@ impl Local<'_> {
 
     pub(super) async fn pause(&self, is_paused: bool) -> Result<Paused, Error> {
         Ok(self.broker.pause(self.name, is_paused).await?)
+    }
+
+    pub(super) async fn reconcile(&self, action: Reconcile) -> Result<Balance, Error> {
+        Ok(self.broker.reconcile(self.name, action).await?)
     }
 
     pub(super) async fn explain(&self) -> Result<Explained, Error> {

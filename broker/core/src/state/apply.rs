@@ -1,6 +1,7 @@
 //! How events change a queue. Total: an event that fits nothing changes nothing, since it may come from a disk.
 
 use super::Frame;
+use super::balance::Cause;
 use super::queue::{Finished, How, Queue, places};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
@@ -57,6 +58,10 @@ impl Queue {
                 self.next_seq = self.next_seq.max(next_seq.0);
                 for (band, end, total) in ends {
                     self.purge(*band, *end, *total, *dead, finished);
+                }
+                // A purge always frees a queue's files. One without ends only stores the next number.
+                if !ends.is_empty() {
+                    self.write_off(Cause::Purged);
                 }
             }
             Event::Removed { at_ms, reason, keep, next_seq, items, .. } => {
@@ -158,15 +163,17 @@ impl Queue {
         dead: Option<u64>,
         finished: &mut Vec<Seq>,
     ) {
-        let DeliveredItem { id, bytes } = *item;
+        let (DeliveredItem { id, bytes }, cause) = (*item, Cause::of_removal(reason));
         if let Some(tracked) = self.tracked.get(&id.place) {
             let this = tracked.seq == id.seq && tracked.attempts == id.attempt;
             match (tracked.state, dead) {
                 _ if !this => {}
-                (State::Dead(reason), None) => self.finish(id.place, How::Dead(reason), finished),
+                (State::Dead(reason), None) => {
+                    self.finish(id.place, How::Dead(reason), cause, finished)
+                }
                 (State::Dead(_), Some(_)) => {}
                 (_, Some(at_ms)) => self.leave(id.place, |tracked| tracked.die(reason, at_ms)),
-                (_, None) => self.finish(id.place, How::Dead(reason), finished),
+                (_, None) => self.finish(id.place, How::Dead(reason), cause, finished),
             }
             return;
         }
@@ -176,6 +183,8 @@ impl Queue {
         if let Some(at_ms) = dead {
             let tracked = Tracked::new(id.seq, bytes, State::Dead(reason));
             self.insert(id.place, Tracked { at_ms, ..tracked });
+        } else {
+            self.ledger.book(cause, 1);
         }
     }
 
@@ -193,7 +202,7 @@ impl Queue {
             return;
         }
         match end {
-            End::Acked => self.finish(id.place, How::Acked, finished),
+            End::Acked => self.finish(id.place, How::Acked, Cause::Acknowledged, finished),
             End::Nacked => self.leave(id.place, |of| (of.state, of.lapses) = (State::Returned, 0)),
             End::Dead(reason) => self.leave(id.place, |tracked| tracked.die(reason, at_ms)),
             End::Undone => self.leave(id.place, Tracked::undo),
@@ -209,8 +218,9 @@ impl Queue {
         });
     }
 
-    pub(super) fn finish(&mut self, place: Place, how: How, finished: &mut Vec<Seq>) {
+    pub(super) fn finish(&mut self, place: Place, how: How, cause: Cause, finished: &mut Vec<Seq>) {
         let Some(tracked) = self.drop_entry(place) else { return };
+        self.ledger.book(cause, 1);
         if let State::Dead(_) = tracked.state {
             self.buried.push(tracked.seq);
         }
@@ -222,6 +232,7 @@ impl Queue {
     }
 
     fn purge(&mut self, band: Band, end: Offset, total: u64, dead: bool, finished: &mut Vec<Seq>) {
+        self.ledger.book(Cause::Purged, self.fresh_before(band, end));
         let state = self.band_mut(band);
         if end >= state.cursor {
             (state.cursor, state.consumed) = (end, total);
@@ -230,12 +241,12 @@ impl Queue {
         let before = *places(band).start()..Place { band, offset: end };
         let again: Vec<Place> = self.index.redeliveries.range(before.clone()).copied().collect();
         for place in again {
-            self.finish(place, How::Purged, finished);
+            self.finish(place, How::Purged, Cause::Purged, finished);
         }
         let delayed = self.index.delayed.iter().map(|(_, place)| *place);
         let delayed = delayed.filter(|place| place.band == band && place.offset < end);
         for place in delayed.collect::<Vec<_>>() {
-            self.finish(place, How::Purged, finished);
+            self.finish(place, How::Purged, Cause::Purged, finished);
         }
         if !dead {
             return;
@@ -244,7 +255,7 @@ impl Queue {
         for place in dead.filter(|place| before.contains(place)).collect::<Vec<_>>() {
             if let Some(State::Dead(reason)) = self.tracked.get(&place).map(|tracked| tracked.state)
             {
-                self.finish(place, How::Dead(reason), finished);
+                self.finish(place, How::Dead(reason), Cause::Purged, finished);
             }
         }
     }

@@ -8,6 +8,7 @@
 //! All here is pure: time comes with the events, and nothing waits or reads.
 
 mod apply;
+pub(crate) mod balance;
 mod buried;
 mod errors;
 mod expiry;

@@ -82,14 +82,23 @@ impl Offsets {
 
     /// Removes all that are not in the range.
     pub(super) fn retain(&mut self, keep: Range<Offset>) {
+        self.filter(keep, true);
+    }
+
+    /// Removes all that are in it.
+    pub(super) fn remove_all(&mut self, range: Range<Offset>) {
+        self.filter(range, false);
+    }
+
+    fn filter(&mut self, range: Range<Offset>, keeps_inside: bool) {
         self.blocks.retain(|block, bits| {
             let (first, last) = (block * BLOCK, block * BLOCK + (BLOCK - 1));
-            if keep.contains(&Offset(first)) && keep.contains(&Offset(last)) {
-                return true;
+            if range.contains(&Offset(first)) && range.contains(&Offset(last)) {
+                return keeps_inside;
             }
             for offset in first..=last {
                 let (_, word, bit) = split(Offset(offset));
-                if !keep.contains(&Offset(offset)) {
+                if range.contains(&Offset(offset)) != keeps_inside {
                     bits[word] &= !bit;
                 }
             }

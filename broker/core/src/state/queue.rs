@@ -1,5 +1,6 @@
 //! One queue: what it holds, and what can be asked of it.
 
+use super::balance::Ledger;
 use super::index::Index;
 use super::pacing::Pacing;
 use super::relocated::Relocated;
@@ -28,6 +29,8 @@ pub struct BandState {
     pub(super) taken: u64,
     /// When the message at an offset expires: good while the cursor is there.
     pub(super) head: (Offset, u64),
+    /// From where to where missing messages can be.
+    pub(super) suspect: (Offset, Offset),
 }
 
 impl BandState {
@@ -120,6 +123,7 @@ pub struct Queue {
     pub(super) unordered: BTreeMap<Band, Unordered>,
     pub(super) tracked: BTreeMap<Place, Tracked>,
     pub(super) index: Index,
+    pub(super) ledger: Ledger,
     pub(super) relocated: Relocated,
     pub(super) finished: BTreeMap<Seq, Finished>,
     pub(super) transfer: Option<Transfer>,
@@ -302,21 +306,24 @@ impl Queue {
         // next would be counted as consumed after another start.
         let total = if first && total == 0 { state.consumed } else { total };
         (state.end, state.total) = (end, total);
-        if first && state.cursor >= end {
-            (state.cursor, state.consumed) = (end, total);
-        }
         if first {
-            self.tidy(band, end);
             self.forget_from(Place { band, offset: end });
         }
     }
 
     fn forget_from(&mut self, from: Place) {
+        let missing = self.balance().missing;
+        let state = self.band_mut(from.band);
+        if state.cursor >= from.offset {
+            (state.cursor, state.consumed) = (from.offset, state.total);
+        }
+        self.tidy(from.band, from.offset);
         self.forget_members_from(from);
         let lost = self.tracked.range(from..=*places(from.band).end());
         for place in lost.map(|(place, _)| *place).collect::<Vec<_>>() {
             self.drop_entry(place);
         }
+        self.rebase(missing);
     }
 
     /// Sets the bytes before a band's cursor, where a load has read them from the record there. Messages that were skipped
@@ -325,7 +332,7 @@ impl Queue {
         self.band_mut(band).consumed = consumed;
     }
 
-    /// Passes over records that cannot be read: what is before `to` is not delivered. Kept in memory only, and by the next
+    /// Moves a cursor, and books nothing: messages before `to` that were not taken count as missing. Kept in memory only, and by the next
     /// snapshot.
     pub fn skip(&mut self, band: Band, to: Offset) {
         self.note_skipped();

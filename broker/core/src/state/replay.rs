@@ -1,7 +1,9 @@
 //! A shard from its event log.
 
+use super::balance::{self, Reconciled};
 use super::{Frame, Shard, groups};
 use crate::api::{QueueId, QueueSettings};
+use crate::event::wire::Reader;
 use crate::event::{BadEvent, Entry, Event};
 use crate::timetable::Change;
 use std::collections::BTreeMap;
@@ -37,6 +39,21 @@ struct Unfinished {
 enum Step {
     Event(Event),
     Groups(QueueId, groups::Change),
+    Reconciled(QueueId, Reconciled),
+}
+
+impl Step {
+    fn apply(&self, shard: &mut Shard, frame: &Frame) {
+        match self {
+            Self::Event(event) => shard.apply(event, frame),
+            Self::Groups(queue, change) => shard.change_groups(*queue, change),
+            Self::Reconciled(queue, event) => {
+                if let Some(mut queue) = shard.queue_mut(*queue) {
+                    queue.reconcile(event);
+                }
+            }
+        }
+    }
 }
 
 impl Replay {
@@ -56,12 +73,7 @@ impl Replay {
     /// A whole snapshot that cannot be read. The shard is not known then.
     pub fn take(&mut self, entry: Entry) -> Result<(), BadEvent> {
         match entry {
-            Entry::Event(event) => {
-                self.shard.apply(&event, &self.frame);
-                if let Some(snapshot) = &mut self.snapshot {
-                    snapshot.since.push(Step::Event(event));
-                }
-            }
+            Entry::Event(event) => self.step(Step::Event(event)),
             Entry::SnapshotBegin { parts: want } => {
                 let (parts, since, newer) = (Vec::new(), Vec::new(), Vec::new());
                 self.snapshot = Some(Unfinished { want, parts, since, newer, changes: Vec::new() });
@@ -78,10 +90,12 @@ impl Replay {
             Entry::Newer { kind, queue, ref rest }
                 if let Some(change) = groups::Change::decode(kind, rest) =>
             {
-                self.shard.change_groups(queue, &change);
-                if let Some(snapshot) = &mut self.snapshot {
-                    snapshot.since.push(Step::Groups(queue, change));
-                }
+                self.step(Step::Groups(queue, change));
+            }
+            Entry::Newer { kind: balance::KIND, queue, ref rest }
+                if let Ok(event) = Reconciled::decode(Reader::new(rest)) =>
+            {
+                self.step(Step::Reconciled(queue, event));
             }
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);
@@ -109,6 +123,13 @@ impl Replay {
         Ok(())
     }
 
+    fn step(&mut self, step: Step) {
+        step.apply(&mut self.shard, &self.frame);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.since.push(step);
+        }
+    }
+
     fn restore(&mut self, snapshot: &Unfinished) -> Result<(), BadEvent> {
         let exists = |id| self.catalogue.contains_key(&id);
         let mut shard = Shard::restore_some(&snapshot.parts, &self.frame, &exists)?;
@@ -120,12 +141,7 @@ impl Replay {
         for (id, settings) in &self.catalogue {
             shard.add(*id, settings);
         }
-        for step in &snapshot.since {
-            match step {
-                Step::Event(event) => shard.apply(event, &self.frame),
-                Step::Groups(queue, change) => shard.change_groups(*queue, change),
-            }
-        }
+        snapshot.since.iter().for_each(|step| step.apply(&mut shard, &self.frame));
         snapshot.changes.iter().for_each(|(id, of)| shard.change_timetable(*id, of.clone()));
         snapshot.newer.iter().for_each(|queue| shard.note_newer(*queue));
         self.shard = shard;

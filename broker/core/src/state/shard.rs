@@ -38,6 +38,8 @@ pub struct Shard {
     pub(crate) schedule_bytes: usize,
     /// The most bytes of error texts in a snapshot, for dead messages and again for the others. A snapshot repeats a text for each message.
     pub(crate) texts_max: Option<u64>,
+    /// Its snapshots have the balances of its queues. A version before 0.5.0 refuses those queues.
+    pub(crate) stores_balances: bool,
 }
 
 /// What is kept over all queues.
@@ -107,6 +109,7 @@ impl DerefMut for QueueMut<'_> {
 
 impl Drop for QueueMut<'_> {
     fn drop(&mut self) {
+        self.queue.assert_balance();
         self.sums.change(self.id, self.before, Share::of(self.queue));
     }
 }

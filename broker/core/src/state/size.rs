@@ -9,6 +9,8 @@ const ENTRY: u64 = 12;
 /// What a lease, a death or a copy adds to an entry, and what the delay of a first delivery does.
 const MORE: u64 = 9;
 const DELAY: u64 = 18;
+/// A queue's balance.
+const BALANCE: u64 = 24;
 /// A throttle's bucket, or a hold on one.
 const BUCKET: u64 = 44;
 /// About what a record adds to the bytes of its message.
@@ -46,6 +48,7 @@ impl Queue {
     fn snapshot_size(&self, bucket: u64) -> (u64, u64) {
         let (index, entries) = (&self.index, self.tracked.len() as u64);
         let now = QUEUE * (1 + self.bands.len() as u64)
+            + BALANCE * u64::from(!self.bands.is_empty())
             + ENTRY * entries
             + self.groups.as_ref().map_or(0, |of| of.snapshot_bytes())
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)

@@ -5,7 +5,7 @@ use super::offsets::Bits;
 use super::queue::{BandState, Finished, How, Queue};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
-use super::{Frame, Shard, groups, retention};
+use super::{Frame, Shard, balance, groups, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
@@ -178,6 +178,9 @@ impl Shard {
             for change in queue.groups.iter().flat_map(|of| of.snapshot()) {
                 to.put_more(groups::KIND, *id, change.encode());
             }
+            if let Some(body) = queue.ledger_snapshot().filter(|_| self.stores_balances) {
+                to.put_more(balance::KIND, *id, body);
+            }
             if self.with_parts.contains(id) {
                 to.put_more(super::HAS_PARTS, *id, Vec::new());
             }
@@ -249,6 +252,7 @@ pub(super) struct Load<'a> {
     /// The queues whose entries are only counted.
     pub(super) skipped: Vec<(QueueId, usize)>,
     skips: bool,
+    has_ledger: bool,
     same_boot: bool,
     frame: &'a Frame,
     queue: Option<(QueueId, Queue)>,
@@ -268,6 +272,7 @@ impl<'a> Load<'a> {
             keeps,
             skipped: Vec::new(),
             skips: false,
+            has_ledger: false,
             same_boot: false,
             frame,
             queue: None,
@@ -292,7 +297,11 @@ impl<'a> Load<'a> {
     }
 
     fn end_queue(&mut self, shard: &mut Shard) {
-        if let Some((id, queue)) = self.queue.take() {
+        if let Some((id, mut queue)) = self.queue.take() {
+            // Without a ledger it begins with what it holds.
+            if !std::mem::take(&mut self.has_ledger) || self.skips {
+                queue.rebase(0);
+            }
             shard.put(id, queue);
         }
         (self.offset, self.seq) = (0, 0);
@@ -388,6 +397,11 @@ impl<'a> Load<'a> {
                         continue;
                     }
                     let mut body = Reader::new(bytes);
+                    if kind == balance::KIND {
+                        self.queue(&from)?.restore_ledger(body)?;
+                        (self.has_ledger, shard.stores_balances) = (true, true);
+                        continue;
+                    }
                     if kind == retention::KIND {
                         if !self.skips {
                             self.queue(&from)?.restore_seen(body)?;

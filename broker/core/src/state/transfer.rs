@@ -1,6 +1,7 @@
 //! Messages on their way to another queue: dead ones, and dead letters on their way back. That they are is written first, with where
 //! the other queue's logs ended then: a copy that a crash left unanswered is found behind that, if it is there.
 
+use super::balance::Cause;
 use super::queue::{Dead, How, Queue};
 use super::tracked::{State, Tracked};
 use crate::api::{Band, QueueId, Seq};
@@ -58,8 +59,10 @@ impl Queue {
     pub(super) fn end_transfer(&mut self, items: &[DeliveryId], finished: &mut Vec<Seq>) {
         for id in items {
             match self.entry(id).map(|tracked| tracked.state) {
-                Some(State::Dead(reason)) => self.finish(id.place, How::Dead(reason), finished),
-                Some(State::Leaving) => self.finish(id.place, How::Purged, finished),
+                Some(State::Dead(reason)) => {
+                    self.finish(id.place, How::Dead(reason), Cause::Moved, finished)
+                }
+                Some(State::Leaving) => self.finish(id.place, How::Purged, Cause::Moved, finished),
                 _ => {}
             }
         }

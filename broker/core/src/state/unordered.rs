@@ -202,25 +202,38 @@ impl Queue {
 
     /// Passes over offsets at which a reader has found no message: a repair has declared them lost, or they hold stubs. Kept in memory
     /// only, and by the next snapshot.
-    pub(crate) fn pass_gap(&mut self, band: Band, gap: Range<Offset>) {
+    pub fn pass_gap(&mut self, band: Band, gap: Range<Offset>) {
         let Some(&BandState { cursor, end, .. }) = self.band(band) else { return };
         let gap = gap.start.max(cursor)..gap.end.min(end);
-        if gap.is_empty() {
-            return;
-        }
         // One step for a long gap, such as all that a log has freed.
         if gap.start == cursor && gap.end > cursor.plus(1) {
+            self.ledger.book_gaps(self.fresh_before(band, gap.end));
             return self.skip(band, gap.end);
         }
-        (gap.start.0..gap.end.0).for_each(|at| self.pass(Place { band, offset: Offset(at) }));
+        for offset in (gap.start.0..gap.end.0).map(Offset) {
+            let was_fresh = self.pass_fresh(Place { band, offset });
+            self.ledger.book_gaps(was_fresh.into());
+        }
     }
 
-    /// Passes over a record that cannot be read. Kept in memory only, and by the next snapshot.
+    /// How many messages before an offset were never taken.
+    pub(super) fn fresh_before(&self, band: Band, end: Offset) -> u64 {
+        let taken = self.unordered.get(&band).map_or(0, |unordered| unordered.taken.below(end));
+        end.0.saturating_sub(self.cursor(band).0).saturating_sub(taken)
+    }
+
+    /// Passes over a damaged record, which then counts as missing. Kept in memory only, and by the next snapshot.
     pub fn pass(&mut self, place: Place) {
-        if !self.was_taken(place) {
+        self.ledger.is_excused |= self.pass_fresh(place);
+    }
+
+    fn pass_fresh(&mut self, place: Place) -> bool {
+        let is_fresh = !self.was_taken(place);
+        if is_fresh {
             self.take_out(place);
             self.note_skipped();
         }
+        is_fresh
     }
 
     /// A message that was published is due then, in the boot clock's milliseconds.

@@ -1,6 +1,7 @@
 //! Messages that leave out of their turn: they are cancelled, or move to another queue, and what stands in front of them stays.
 
 use super::Frame;
+use super::balance::Cause;
 use super::queue::{How, Queue, places};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
@@ -167,7 +168,7 @@ impl Queue {
     /// The events that delete all dead messages but those on their way to another queue, and how many these are.
     #[must_use]
     pub fn plan_purge_dead(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
-        self.plan_purge_dead_among(queue, None, at_ms)
+        self.plan_purge_dead_among(queue, None, Cause::Purged, at_ms)
     }
 
     /// The same of those with these numbers, which are sorted, if any are given.
@@ -175,6 +176,7 @@ impl Queue {
         &self,
         queue: QueueId,
         ids: Option<&[Seq]>,
+        cause: Cause,
         at_ms: u64,
     ) -> (Vec<Event>, u64) {
         let dead = self.dead(None).filter(|dead| !self.is_in_transfer(dead.place));
@@ -186,7 +188,7 @@ impl Queue {
         let events = items.chunks(ITEMS).map(|items| Event::Removed {
             queue,
             at_ms,
-            reason: DeadReason::Dropped,
+            reason: cause.as_reason(),
             keep: false,
             next_seq: self.next_seq(),
             items: items.to_vec(),
@@ -240,14 +242,14 @@ impl Queue {
                 (Some(State::Dead(_)), true) => {}
                 (Some(_), true) => self.leave(id.place, |tracked| tracked.state = State::Leaving),
                 (Some(State::Dead(reason)), false) => {
-                    self.finish(id.place, How::Dead(reason), finished);
+                    self.finish(id.place, How::Dead(reason), Cause::Cancelled, finished);
                 }
-                (Some(_), false) => self.finish(id.place, How::Purged, finished),
+                (Some(_), false) => self.finish(id.place, How::Purged, Cause::Cancelled, finished),
                 (None, _) if !is_fresh || !self.take_fresh(item) => continue,
                 (None, true) => {
                     self.insert(id.place, Tracked::new(id.seq, item.bytes, State::Leaving));
                 }
-                (None, false) => {}
+                (None, false) => self.ledger.book(Cause::Cancelled, 1),
             }
             ids.push(id);
         }

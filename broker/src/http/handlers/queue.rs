@@ -7,7 +7,7 @@ use crate::http::condition::if_match;
 use crate::http::error::Problem;
 use crate::http::wire::{
     ConsumersResponse, DeclaredResponse, DeletedResponse, ExplainedResponse, PurgeOnly,
-    PurgeRequest, QueueResponse, QueuesResponse, request,
+    PurgeRequest, QueueResponse, QueuesResponse, ReconcileRequest, request,
 };
 use crate::name::QueueName;
 use crate::service::{Purge, QueueReport};
@@ -81,9 +81,9 @@ fn to_earlier_settings(settings: &mut QueueConfig) {
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Given {
-    let QueueReport { view, totals, throttles, shard, extra, .. } =
+    let QueueReport { view, totals, throttles, shard, extra, balance, .. } =
         call.caller.report(call.queue()?).await?;
-    let mut shown = QueueResponse::new(&view, extra, totals, throttles);
+    let mut shown = QueueResponse::new(&view, extra, totals, balance, throttles);
     if call.peer.is_earlier_command.load(Ordering::Relaxed) && is_bare(call) {
         to_earlier_settings(&mut shown.settings);
     }
@@ -107,6 +107,11 @@ pub(super) async fn purge(mut call: Call<'_>) -> Given {
         (None, None) => Purge::Waiting,
     };
     Ok(Answer::json(200, &call.caller.purge(call.queue()?, which).await?))
+}
+
+pub(super) async fn reconcile(mut call: Call<'_>) -> Given {
+    let ReconcileRequest { action } = call.json().await?;
+    Ok(Answer::json(200, &call.caller.reconcile(call.queue()?, action).await?))
 }
 
 pub(super) async fn pause(call: &Call<'_>, paused: bool) -> Given {

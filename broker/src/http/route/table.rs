@@ -7,7 +7,7 @@ use super::{
     webhook,
 };
 use crate::access::Grant;
-use crate::api::{FaultKind, Moved, Purged, QueueConfig, ThrottleView};
+use crate::api::{Balance, FaultKind, Moved, Purged, QueueConfig, ThrottleView};
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
@@ -15,8 +15,8 @@ use crate::http::wire::{
     AttentionResponse, AuditResponse, CancelledResponse, ConsumersResponse, DeadMessagesResponse,
     DeadResponse, DeclaredResponse, DeletedResponse, ExplainedResponse, ExtendRequest, LineIn,
     LinesResponse, MessagesResponse, NackRequest, OneMessageResponse, PurgeRequest, QueueResponse,
-    QueuesResponse, ReceiveRequest, ReceivedResponse, RedriveRequest, RejectRequest,
-    StoredResponse,
+    QueuesResponse, ReceiveRequest, ReceivedResponse, ReconcileRequest, RedriveRequest,
+    RejectRequest, StoredResponse,
 };
 use crate::service::HistoryResponse;
 
@@ -331,6 +331,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         &[ok("How many messages were purged, and how many stay in flight.", json(schema!(Purged)))],
     )
     .body(&[json(schema!(PurgeRequest))])
+    .errors(&[Code::Fault(FaultKind::Unknown)]),
+    post(
+        "/api/v1/queue/{queue}/reconcile",
+        Endpoint::Reconcile,
+        "Delivers the missing messages of a queue again, or releases them. It does nothing if none is missing.",
+        &[ok("The queue's balance now.", json(schema!(Balance)))],
+    )
+    .body(&[json(schema!(ReconcileRequest))])
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     search::SEARCH,
     search::RUN,

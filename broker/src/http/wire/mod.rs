@@ -34,8 +34,8 @@ pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};
 pub(super) use rates::{BudgetResponse, TenantsResponse, rates};
 pub(super) use request::{
-    ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, RejectRequest,
-    SettleRequest,
+    ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, ReconcileRequest,
+    RejectRequest, SettleRequest,
 };
 pub(super) use response::{
     AttentionResponse, AuditResponse, ConsumersResponse, DeclaredResponse, DeletedResponse,

@@ -103,6 +103,15 @@ pub(in crate::http) struct ExtendRequest {
     pub(in crate::http) progress: Option<Box<serde_json::value::RawValue>>,
 }
 
+/// How to end a wrong balance.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(in crate::http) struct ReconcileRequest {
+    /// What to do with the files that the queue keeps for its missing messages.
+    pub(in crate::http) action: crate::api::Reconcile,
+}
+
 /// What to purge.
 #[derive(Debug, Default, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]

@@ -3,9 +3,9 @@
 use super::MessageOut;
 use super::survey::FiguresResponse;
 use crate::api::{
-    ActiveThrottle, AttentionItem, Audited, Consumer, Counts, Declared, Deleted, Explained,
-    ExtraSettings, NoMessages, Published, QueueConfig, QueueSummary, QueueThrottles, QueueTotals,
-    QueueView, Settled, Waits,
+    ActiveThrottle, AttentionItem, Audited, Balance, Consumer, Counts, Declared, Deleted,
+    Explained, ExtraSettings, NoMessages, Published, QueueConfig, QueueSummary, QueueThrottles,
+    QueueTotals, QueueView, Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 use crate::service::Concern;
@@ -190,6 +190,9 @@ pub struct QueueResponse {
     pub acked: u64,
     /// What happened to its messages since the broker's start.
     pub totals: QueueTotals,
+    /// What became of its messages. Null while the queue has `trouble`, and from a leader before 0.5.0.
+    #[serde(default)]
+    pub balance: Option<Balance>,
     /// The throttles that apply to it.
     pub throttles: Vec<ActiveThrottle>,
     /// Whether `messages.throttled` covers all messages.
@@ -201,6 +204,7 @@ impl QueueResponse {
         of: &QueueView,
         extra: ExtraSettings,
         totals: QueueTotals,
+        balance: Option<Balance>,
         paced: QueueThrottles,
     ) -> Self {
         let mut summary = SummaryResponse::from(&of.summary);
@@ -222,6 +226,7 @@ impl QueueResponse {
             delivered: of.delivered,
             acked: of.acked,
             totals,
+            balance,
             throttles: paced.throttles,
             throttled_whole: !paced.is_partial,
         }

@@ -46,7 +46,7 @@ const NOT_PUBLISHING: &str = "Index Health Ready OpenApi Queues Show Explain Que
     Consumers Attention Audit Finished Jobs JobHistory Workers \
     Events EventSocket Outcome Node Limits History Rates Tenants Cluster Dead DeadGroups Search \
     Throttles Throttle Bucket DeclareThrottles Trace Schedules QueueSchedules Schedule DeleteSchedule PauseSchedule AmqpConnections \
-    Routing Hold Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend Delete Purge Pause Resume Cancel \
+    Routing Hold Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend Delete Purge Reconcile Pause Resume Cancel \
     RunNow SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy Backup CheckRestore AbortRestore \
     RemoveRouting";
 

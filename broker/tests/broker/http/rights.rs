@@ -25,7 +25,7 @@ pub(crate) const ALLOWED: [(&str, &str); 18] = [
     ("p", "Publish PublishToQueues"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
-    ("d", "Change Delete Purge Pause Resume Cancel Redrive RunNow"),
+    ("d", "Change Delete Purge Reconcile Pause Resume Cancel Redrive RunNow"),
     (
         "",
         "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy \

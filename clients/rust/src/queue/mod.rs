@@ -11,8 +11,8 @@ pub use search::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace}
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
-    Audit, AuditEntry, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found, Moved, Purged,
-    QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found,
+    Moved, Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
 };
 
 use crate::client::Client;
@@ -113,6 +113,22 @@ impl Queue {
     /// `INVALID_REQUEST` if the broker is too old for this; nothing is deleted then.
     pub async fn purge_dead(&self) -> Result<Purged, Error> {
         self.ask(Method::POST, "/purge", Some(json!({ "only": "dead" }))).await?.read()
+    }
+
+    /// Delivers the messages again that [the balance](Balance) misses. Finished messages beside them may come again too.
+    ///
+    /// # Errors
+    /// Those of [`Queue`].
+    pub async fn redeliver_missing(&self) -> Result<Balance, Error> {
+        self.ask(Method::POST, "/reconcile", Some(json!({ "action": "redeliver" }))).await?.read()
+    }
+
+    /// Gives up the messages that [the balance](Balance) misses, so that the broker frees their files.
+    ///
+    /// # Errors
+    /// Those of [`Queue`].
+    pub async fn release_missing(&self) -> Result<Balance, Error> {
+        self.ask(Method::POST, "/reconcile", Some(json!({ "action": "release" }))).await?.read()
     }
 
     /// Stops delivery; publishes and acknowledgements go on. Returns whether this changed anything.

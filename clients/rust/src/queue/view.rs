@@ -98,6 +98,9 @@ pub struct QueueView {
     /// All that happened to its messages since the broker's start; none from a broker of version 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<Totals>,
+    /// What became of its messages; none while there is trouble, and from a broker before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<Balance>,
     /// The throttles that apply to it.
     #[serde(default)]
     pub throttles: Vec<ActiveThrottle>,
@@ -114,6 +117,35 @@ impl QueueView {
     pub fn config(&self) -> Result<QueueConfig, Error> {
         QueueConfig::read(&self.settings, &self.other_settings)
     }
+}
+
+/// A queue's confirmed messages, and where they are now. It survives restarts and failovers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Balance {
+    /// Messages that were stored in the queue: the sum of all other fields except `gaps`.
+    pub confirmed: u64,
+    /// Ready, delayed, in flight or dead.
+    pub held: u64,
+    /// Acknowledged by a consumer.
+    pub acknowledged: u64,
+    /// Cancelled, or replaced by a newer message with their unique key.
+    pub cancelled: u64,
+    /// Deleted by a purge.
+    pub purged: u64,
+    /// Older than their time to live or the broker's retention.
+    pub expired: u64,
+    /// Deleted by `drop_oldest` or `max_dead`.
+    pub dropped: u64,
+    /// Gone to another queue.
+    pub moved: u64,
+    /// Missing until an operator released their files.
+    pub released: u64,
+    /// Neither held nor known to have left. Unless this is 0, the broker keeps the queue's files.
+    pub missing: i64,
+    /// Places in the queue's logs that held no message, usually because a repair declared them lost.
+    pub gaps: u64,
 }
 
 /// What happened to the messages of a queue since the broker's start.

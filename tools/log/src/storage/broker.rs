@@ -12,8 +12,25 @@ pub const QUEUES: &str = "broker/queue/";
 pub const ENDS: &str = "broker/ends/";
 pub const CLUSTER_META: &str = "cluster/meta";
 
-/// Finds what is wrong with a broker's directory though each file is good.
-pub type Checks = fn(&Path) -> Vec<Finding>;
+/// What only a program with the broker can tell of a data directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Checks {
+    /// Finds what is wrong though each file is good.
+    pub findings: fn(&Path) -> Vec<Finding>,
+    /// Reads the balances of its queues.
+    pub balances: fn(&Path) -> Vec<QueueBalance>,
+}
+
+/// What became of the messages of one queue.
+#[derive(Debug)]
+pub struct QueueBalance {
+    /// For people.
+    pub line: String,
+    /// For programs.
+    pub json: serde_json::Value,
+    /// If messages are missing.
+    pub finding: Option<Finding>,
+}
 
 /// The checks for this directory. A program without any refuses a broker's, also one that has lost most of its logs.
 pub(crate) fn checks_for(dir: &Path, checks: Option<Checks>) -> Result<Checks, Failure> {
@@ -28,7 +45,7 @@ pub(crate) fn checks_for(dir: &Path, checks: Option<Checks>) -> Result<Checks, F
         );
         return Err(Failure::usage(sentence).with_file(dir));
     }
-    Ok(|_| Vec::new())
+    Ok(Checks { findings: |_| Vec::new(), balances: |_| Vec::new() })
 }
 
 /// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.

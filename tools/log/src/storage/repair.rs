@@ -74,7 +74,7 @@ impl Repair {
             let log = self.log.as_ref().map(|log| self.dir.join("logs").join(log.as_str()));
             log.is_none_or(|log| finding.file == log)
         };
-        let findings = checks(&self.dir).into_iter();
+        let findings = (checks.findings)(&self.dir).into_iter();
         let findings: Vec<Finding> = findings.filter(of_log).collect();
         let worst = findings.iter().map(|finding| finding.outcome).max();
         let told = worst.map_or(Ok(()), |outcome| verdict(outcome, &findings));

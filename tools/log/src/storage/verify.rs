@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 /// Read everything in a data directory and check it
 ///
 /// Checks every header, every record and the order of the segments. It only reads, and works beside a running node. Files that a broker
-/// knows to be missing count as damage. Exit code 1 if something is damaged, with the file and byte of each damage; 3 if something cannot
+/// knows to be missing count as damage. For a single broker it also shows each queue's balance, and missing messages count as damage.
+/// Exit code 1 if something is damaged, with the file and byte of each damage; 3 if something cannot
 /// be read, or if another kind of file is where a log belongs.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll verify /var/lib/plimsoll")]
@@ -54,13 +55,18 @@ impl Verify {
         progress.finish_and_clear();
         printed?;
         let mut report = work.finish();
-        for finding in checks(&self.dir) {
+        let balances = (checks.balances)(&self.dir);
+        let unbalanced = balances.iter().filter_map(|balance| balance.finding.clone());
+        for finding in (checks.findings)(&self.dir).into_iter().chain(unbalanced) {
             report.outcome = report.outcome.max(finding.outcome);
             report.findings.push(finding);
         }
         if as_json {
-            output::line(report_json(&report))?;
+            let mut all = report_json(&report);
+            all["balances"] = balances.into_iter().map(|balance| balance.json).collect();
+            output::line(all)?;
         } else {
+            balances.iter().try_for_each(|balance| output::line(&balance.line))?;
             // The findings that belong to no single file.
             report.findings.iter().try_for_each(print_finding)?;
             print_sum(&report, start.elapsed().as_secs_f64())?;

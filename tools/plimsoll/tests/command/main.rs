@@ -10,6 +10,7 @@
 
 mod append;
 mod backup;
+mod balance;
 mod bench;
 mod cluster;
 mod definitions;

@@ -218,6 +218,8 @@ impl Cluster {
         self.need(inner, async move {
             cluster.wait_for(Feature::LargeMessages).await;
             registry.set_older_nodes(false);
+            cluster.wait_for(Feature::Balances).await;
+            registry.omits_balances.store(false, std::sync::atomic::Ordering::Relaxed);
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {

@@ -31,6 +31,7 @@ impl Command {
             | Self::Throttle(_, ThrottleCommand::Nack(..) | ThrottleCommand::NoteHold(..))
             | Self::Throttle(_, ThrottleCommand::Postpone(..))
             | Self::Purge(..)
+            | Self::Reconcile(..)
             | Self::PurgeDead(..)
             | Self::RemoveMoved(..)
             | Self::One(_, _, Deed::Cancel(..) | Deed::Look(..) | Deed::Locate(_))

@@ -26,10 +26,10 @@ pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
-    Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
+    Balance, Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
     Explained, ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer,
-    Purged, QueueId, QueueView, Receive, Redriven, Running, Seq, Settled, StoredMessage, Verb,
-    Worker,
+    Purged, QueueId, QueueView, Receive, Reconcile, Redriven, Running, Seq, Settled, StoredMessage,
+    Verb, Worker,
 };
 use crate::catalogue::QueueEntry;
 use crate::event::Place;
@@ -69,6 +69,7 @@ pub(crate) enum Command {
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
     Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
     Purge(QueueId, bool, ReplyTo<Purged>),
+    Reconcile(QueueId, Reconcile, ReplyTo<Balance>),
     /// All dead messages, or those with these sorted numbers.
     PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),
     /// The same for those that have moved to other queues, which is no purge to tell of.
@@ -92,7 +93,7 @@ pub(crate) enum Command {
     Shard(ShardCommand),
     Schedule(QueueId, ScheduleCommand),
     Backup(QueueId, BackupStep),
-    Show(QueueId, ReplyTo<(QueueView, ExtraSettings)>),
+    Show(QueueId, ReplyTo<(QueueView, ExtraSettings, Balance)>),
     Explain(QueueId, ReplyTo<Explained>),
     Consumers(QueueId, ReplyTo<Vec<Consumer>>),
     /// Of those of these queues that the shard has.
@@ -124,6 +125,7 @@ impl Command {
             | Self::PeekDead(queue, ..)
             | Self::Redrive(queue, ..)
             | Self::Purge(queue, ..)
+            | Self::Reconcile(queue, ..)
             | Self::PurgeDead(queue, ..)
             | Self::RemoveMoved(queue, ..)
             | Self::AckWithResult(queue, ..)
@@ -165,6 +167,7 @@ impl Command {
             | Self::WhenDurable(_, answer)
             | Self::Survey(answer) => no(answer, fault),
             Self::Pause(_, _, answer) => no(answer, fault),
+            Self::Reconcile(.., answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
             Self::NeededBytes(answer) => no(answer, fault),
             Self::Overdue(answer) => no(answer, fault),

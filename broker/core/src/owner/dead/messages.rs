@@ -10,6 +10,7 @@ use crate::owner::deliver::Deliveries;
 use crate::owner::publish::{self, Publishes};
 use crate::owner::shard::{Amount, Loaded, Mode, ReadDone, Shard, read_places, wanted};
 use crate::state::Dead;
+use crate::state::balance::Cause;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -130,7 +131,7 @@ pub(crate) fn purge_dead(
     shard: &mut Shard<impl Sink>,
     queue: QueueId,
     ids: Option<&[Seq]>,
-    is_told: bool,
+    cause: Cause,
     answer: ReplyTo<Purged>,
 ) {
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
@@ -138,10 +139,10 @@ pub(crate) fn purge_dead(
         return;
     };
     let in_flight = state.counts().in_flight;
-    let (mut events, purged) = state.plan_purge_dead_among(queue, ids, shard.time.wall_ms());
+    let (mut events, purged) = state.plan_purge_dead_among(queue, ids, cause, shard.time.wall_ms());
     let (audited, announced) = (shard.audited(queue), shard.announcing_purge(queue));
     let then = move |durable: Result<(), Fault>| {
-        if is_told && durable.is_ok() {
+        if cause == Cause::Purged && durable.is_ok() {
             audited(Action::Purge, &counted(purged, "dead message"));
             announced(purged);
         }

@@ -42,8 +42,11 @@ impl Deliveries {
     }
 
     pub(super) fn read_done(&mut self, shard: &mut Shard<impl Sink>, read: ReadDone) -> FollowUp {
-        if let Some(mut state) = shard.state.queue_mut(read.queue) {
+        if !read.gaps.is_empty()
+            && let Some(mut state) = shard.state.queue_mut(read.queue)
+        {
             read.pass_gaps(&mut state);
+            shard.touched.insert(read.queue);
         }
         let ReadDone { queue, what, found, lost, error, .. } = read;
         note_read(shard, queue, error);

@@ -9,6 +9,7 @@ use crate::owner::shard::{
     Excerpts, LOOK_BYTES, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
     wanted,
 };
+use crate::state::balance::Cause;
 use plimsoll::Offset;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -108,7 +109,8 @@ impl Deliveries {
         self.round.has_news |= state.see_ready(wall_ms);
         let dead =
             Vec::from_iter(state.dead(None).filter(|of| of.died_ms <= cutoff_ms).map(|of| of.seq));
-        let (events, dead) = state.plan_purge_dead_among(queue, Some(&dead), wall_ms);
+        let (events, dead) =
+            state.plan_purge_dead_among(queue, Some(&dead), Cause::Expired, wall_ms);
         let ready = state.unchanged_since(cutoff_ms);
         drop(state);
         for event in events {

@@ -2,8 +2,8 @@
 
 use super::Sink;
 use crate::api::{
-    Counts, Explained, ExtraSettings, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn,
-    Waits,
+    Balance, Counts, Explained, ExtraSettings, NoMessages, QueueId, QueueSummary, QueueView,
+    Receive, Turn, Waits,
 };
 use crate::audit::counted;
 use crate::logs::Log;
@@ -21,7 +21,7 @@ pub(crate) fn show(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-    answer: ReplyTo<(QueueView, ExtraSettings)>,
+    answer: ReplyTo<(QueueView, ExtraSettings, Balance)>,
 ) {
     let _ = answer.send(view(shard, deliveries, queue).ok_or_else(|| shard.no_queue(queue)));
 }
@@ -30,7 +30,7 @@ fn view(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-) -> Option<(QueueView, ExtraSettings)> {
+) -> Option<(QueueView, ExtraSettings, Balance)> {
     let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
     let meta = &runtime.meta;
     let view = QueueView {
@@ -50,7 +50,7 @@ fn view(
         delivered: runtime.totals.delivered,
         acked: runtime.totals.acked,
     };
-    Some((view, meta.extra.clone()))
+    Some((view, meta.extra.clone(), state.balance()))
 }
 
 /// Asks what a publish and a receive would be told now (Q7). Takes nothing, but counts as one decision of admission's.

@@ -1,5 +1,6 @@
 //! Getting space back: from queues' logs, the shard's log, the side log and the dedup log.
 
+mod balance;
 mod dedup_log;
 mod defer;
 mod mover;
@@ -8,6 +9,8 @@ mod relocate;
 mod saved_keys;
 mod snapshot;
 mod truncate;
+
+pub(super) use balance::reconcile;
 
 use super::dead::DeadLetters;
 use super::deliver::Deliveries;

@@ -163,6 +163,9 @@ fn begin(
     id @ ((queue, band), number): VolumeId,
     progress: &mut Progress,
 ) -> Option<()> {
+    if shard.state.queue(queue)?.suspect_from(band).is_some() {
+        return None;
+    }
     // A log that has failed may hold records that it does not show.
     let lane = shard.lane(queue, band)?.open().filter(|of| of.own.is_healthy())?.clone();
     let (volume, last) = (lane.parts.volume(number)?, lane.parts.last()?);

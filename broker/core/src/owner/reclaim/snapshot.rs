@@ -62,6 +62,7 @@ async fn choose(
     may_wait: bool,
     memory: &mut Charge,
 ) -> Option<(Parts, Detail)> {
+    shard.state.stores_balances |= !shard.shared.registry.omits_balances.load(Ordering::Relaxed);
     let estimate = shard.funds.needs.now;
     if may_wait && estimate >= LARGE && estimate > memory.account().room_for_snapshot() {
         return None;

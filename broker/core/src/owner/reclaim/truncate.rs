@@ -138,6 +138,7 @@ impl Reclaimer {
         let is_peer_short = shard.shared.account.is_peer_short();
         for queue in queues {
             shard.dirty.remove(&queue);
+            super::balance::check(shard, queue);
             let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
             else {
                 continue;
@@ -146,6 +147,7 @@ impl Reclaimer {
             for (&band, lane) in &runtime.lanes {
                 let kept = runtime.expected_from(band).min(dead_letters.keep_from(queue, band));
                 let kept = kept.min(shard.state.marked_from(queue, band));
+                let kept = state.suspect_from(band).map_or(kept, |from| kept.min(from));
                 let (needed, pin) = (state.floor(band).min(kept), shard.shared.registry.pin(queue));
                 let floor = pin.as_ref().map_or(needed, |pin| needed.min(pin.floor(band)));
                 let progress = self.truncation.logs.entry((queue, band)).or_default();

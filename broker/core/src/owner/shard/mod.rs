@@ -130,6 +130,8 @@ pub(super) struct Shard<D> {
     pub(super) mode: Mode,
     /// When the owner ends, even if the disk still owes answers.
     pub(super) stopping: Option<Duration>,
+    /// The shard is to be loaded again once so many journal entries are durable.
+    pub(super) reload_after: Option<u64>,
     pub(super) stats: Tally,
     /// This shard's share of the messages in flight, as it was last reported.
     pub(super) reported_in_flight: u64,
@@ -196,6 +198,7 @@ impl<D: Sink> Shard<D> {
             work: FuturesUnordered::new(),
             mode: Mode::Running,
             stopping: None,
+            reload_after: None,
             stats,
             reported_in_flight: 0,
             unopened: Vec::new(),
@@ -246,7 +249,8 @@ impl<D: Sink> Shard<D> {
             self.note_oldest();
         }
         (self.dedup, self.dedup_log, self.side_log) = (dedup, dedup_log, side_log);
-        self.mode = Mode::Running;
+        (self.mode, self.reload_after) = (Mode::Running, None);
+        self.dirty.extend(self.queues.keys());
         old
     }
 
@@ -296,6 +300,13 @@ impl<D: Sink> Shard<D> {
             && !self.journal.is_full()
             && !self.funds.is_paused
             && self.stopping.is_none()
+            && !self.wants_reload()
+    }
+
+    /// It takes no commands then, so that its journal becomes idle. A journal that waits for space may need commands that free some.
+    pub(super) fn wants_reload(&self) -> bool {
+        self.reload_after.is_some_and(|entries| self.journal.durable() >= entries)
+            && self.journal.waits().is_none()
     }
 
     /// No work is under way, or about to begin.

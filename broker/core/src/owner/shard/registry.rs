@@ -40,6 +40,8 @@ pub(crate) struct Listed {
     activity: Mutex<Activity>,
     /// Since when it cannot be read or written, in Unix milliseconds, and why.
     trouble: Mutex<Option<(u64, String)>>,
+    /// Since when its balance is wrong, in Unix milliseconds, and how many messages are missing.
+    missing: Mutex<Option<(u64, i64)>>,
     pub(crate) letters: Letters,
     script: Mutex<Option<Arc<QueueScript>>>,
     webhook: Mutex<WebhookState>,
@@ -116,6 +118,7 @@ impl Listed {
             full: Mutex::new(None),
             activity: Mutex::default(),
             trouble: Mutex::new(None),
+            missing: Mutex::new(None),
             letters: Letters::default(),
             script: Mutex::new(None),
             webhook: Mutex::default(),
@@ -273,6 +276,8 @@ pub(crate) struct Registry {
     pub(crate) awaits_node: AtomicBool,
     /// Set until all nodes of the cluster are known to read format 3.
     is_mixed: AtomicBool,
+    /// Set until all nodes of the cluster are known to read balances in snapshots.
+    pub(crate) omits_balances: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
     /// Set if any prefix has a bound.
@@ -573,6 +578,27 @@ impl Registry {
             Some((name.clone(), why, since))
         });
         troubled.collect()
+    }
+
+    /// An owner has checked a queue's balance.
+    pub(crate) fn report_missing(&self, id: QueueId, missing: i64, now_ms: u64) {
+        let queues = self.read();
+        let Some((name, listed)) = queues.by_id.get(&id) else { return };
+        let mut known = lock(&listed.missing);
+        let (since_ms, before) = known.unwrap_or((now_ms, 0));
+        if missing != 0 && missing != before {
+            tracing::error!(queue = %name, missing, "confirmed messages are missing; the queue keeps its files until `plimsoll queue reconcile`");
+        }
+        *known = (missing != 0).then_some((since_ms, missing));
+    }
+
+    /// Queues whose balance is wrong, by name: how many messages are missing, and since when.
+    pub(crate) fn unbalanced(&self) -> Vec<(QueueName, i64, u64)> {
+        let queues = self.read();
+        let unbalanced = queues.by_name.iter().filter_map(|(name, listed)| {
+            lock(&listed.missing).map(|(since_ms, missing)| (name.clone(), missing, since_ms))
+        });
+        unbalanced.collect()
     }
 
     pub(crate) fn list(&self, after: Option<&str>, max: usize) -> Vec<QueueSummary> {

@@ -55,6 +55,7 @@ pub(super) fn write(
     let help = "Queues left out here: only the first 1,000 by name are shown.";
     text.single("queues_left_out", "gauge", help, more);
     troubled(text, broker, &grant.prefix);
+    unbalanced(text, broker, &grant.prefix);
     gauges(text, &queues, asked);
     if asked {
         counters(text, broker, &queues);
@@ -70,6 +71,17 @@ fn troubled(text: &mut Text, broker: &Broker, covered: &str) {
     text.family("queue_troubled", "gauge", "1 while the queue cannot be read or written.");
     for (queue, _, _) in troubled.iter().take(QUEUES_MAX) {
         text.sample("queue_troubled", &[("queue", queue.as_str())], 1);
+    }
+}
+
+fn unbalanced(text: &mut Text, broker: &Broker, covered: &str) {
+    let help = "Confirmed messages that the queue neither holds nor knows to have left. Absent while there are none.";
+    text.family("queue_missing_messages", "gauge", help);
+    let all = broker.unbalanced().into_iter();
+    for (queue, missing, _) in
+        all.filter(|(queue, ..)| queue.as_str().starts_with(covered)).take(QUEUES_MAX)
+    {
+        text.sample("queue_missing_messages", &[("queue", queue.as_str())], missing);
     }
 }
 

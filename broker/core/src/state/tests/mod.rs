@@ -1,5 +1,6 @@
 //! What queues do with events: rule by rule, against a naive model, and with whatever a disk may hold.
 
+mod balance;
 mod bench;
 mod buried;
 mod commands;

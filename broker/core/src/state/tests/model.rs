@@ -263,6 +263,9 @@ impl Model {
     /// The state says in everything what the model says.
     pub(super) fn compare(&self, queue: &Queue, receipts: &[DeliveryId], frame: &Frame) {
         assert_eq!(queue.counts(), self.counts());
+        let balance = queue.balance();
+        assert_eq!(balance.confirmed + balance.gaps, self.messages.len() as u64);
+        assert_eq!(balance.acknowledged, self.sum(|message| message.is == Is::Acked));
         assert_eq!(queue.bytes(), self.bytes());
         assert_eq!(queue.paused(), self.paused);
         let moving = queue.transfer().into_iter().flat_map(|moving| &moving.items);

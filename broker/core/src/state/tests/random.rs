@@ -196,26 +196,15 @@ impl World {
         let mut items = Vec::new();
         for place in &places {
             let message = model.at(*place);
+            // What cannot be read is passed by the owner that has read it, and by no event.
             if !message.readable {
+                message.is = Is::Passed;
+                model.passed[index(place.band)] += u64::from(message.bytes);
                 continue;
             }
             message.deliver(frame, at.wall_ms, lease);
             message.consumer = consumer;
             items.push(DeliveredItem { id: message.last(), bytes: message.bytes });
-        }
-        // What cannot be read is passed by the owner that has read it, and by no event.
-        for band in model.bands() {
-            let taken = places.iter().filter(|place| place.band == band);
-            let Some(end) = taken.map(|place| place.offset.0 + 1).max() else { continue };
-            let passed = model.messages.iter_mut().filter(|message| {
-                message.place.band == band
-                    && message.place.offset.0 < end
-                    && message.is == Is::Fresh
-            });
-            for message in passed {
-                message.is = Is::Passed;
-                model.passed[index(band)] += u64::from(message.bytes);
-            }
         }
         self.receipts[queue].extend(items.iter().map(|item| item.id));
         self.apply(Event::Delivered {
@@ -521,6 +510,7 @@ impl World {
     }
 
     fn snapshot(&mut self) {
+        self.shard.stores_balances = true;
         let parts = self.shard.snapshot();
         let count = u32::try_from(parts.len()).unwrap();
         self.pieces = VecDeque::from([Entry::SnapshotBegin { parts: count }]);

@@ -1,8 +1,9 @@
-//! `plimsoll queue pause`, `resume`, `purge` and `delete`.
+//! `plimsoll queue pause`, `resume`, `purge`, `reconcile` and `delete`.
 
 use super::dead::elsewhere;
 use super::failure::needs;
 use super::failure::removing;
+use crate::balance;
 use crate::output;
 use crate::output::confirm;
 use crate::output::failure::Failure;
@@ -102,6 +103,53 @@ impl Purge {
         let left = thousands(purged.in_flight);
         output::line(format_args!("deleted {gone} of {}; {left} in flight", self.queue))?;
         if self.only_dead && purged.purged == 0 { elsewhere(&queue).await } else { Ok(()) }
+    }
+}
+
+/// Deliver the missing messages of a queue again, or release them
+///
+/// A message is missing if the queue neither holds it nor has a record of why it left. `plimsoll queue show` counts such messages, and
+/// the broker keeps their files until this command, a purge or a deletion. Asks first on a terminal; elsewhere it needs --yes.
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("action").required(true), after_help = "\
+Examples:
+  plimsoll queue reconcile jobs --redeliver
+  plimsoll queue reconcile jobs --release --yes")]
+pub(crate) struct Reconcile {
+    /// The queue
+    queue: String,
+    /// Deliver the messages of the kept files again; finished messages among them come again too
+    #[arg(long, group = "action")]
+    redeliver: bool,
+    /// Give the missing messages up for good, and free their files
+    #[arg(long, group = "action")]
+    release: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Reconcile {
+    pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
+        confirm::check(self.yes, format_args!("reconciling {}", self.queue))?;
+        let queue = client.queue(&self.queue);
+        let missing = queue.show().await?.balance.map(|before| before.missing.unsigned_abs());
+        let messages =
+            missing.map_or(UNKNOWN.to_owned(), |number| count(number, "missing message"));
+        let (verb, done) =
+            if self.release { ("Give up", "released") } else { ("Redeliver", "redelivered") };
+        let asks = !self.yes && missing != Some(0);
+        if asks && !confirm::ask(format_args!("{verb} {messages} of {}?", self.queue))? {
+            return Err(Failure::usage(format!("{} was not changed", self.queue)));
+        }
+        let after = json!(match self.release {
+            true => queue.release_missing().await?,
+            false => queue.redeliver_missing().await?,
+        });
+        if as_json {
+            return output::line(after);
+        }
+        output::line(format_args!("{done} {messages} of {}: {}", self.queue, balance::line(&after)))
     }
 }
 

@@ -200,8 +200,11 @@ fn about(view: &QueueView) -> Vec<String> {
     if view.summary.trouble.is_some() {
         (held, size_held) = ("unknown".to_owned(), "unknown".to_owned());
     }
+    let balance =
+        view.balance.map_or("unknown".to_owned(), |known| crate::balance::line(&json!(known)));
     vec![
         format!("  messages    {held}"),
+        format!("  balance     {balance}"),
         format!("  size        {size_held}, {} on disk", size(*bytes_on_disk)),
         format!(
             "  since start {} published, {} delivered, {} acknowledged{passed}",

@@ -1,5 +1,6 @@
 //! What keeps a broker from starting though each file is good: logs that do not fit together.
 
+mod balances;
 mod missing;
 
 use crate::output::failure::Failure;
@@ -10,6 +11,7 @@ use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{Finding, LogReader, Outcome};
 use plimsoll::segment::Found;
 use plimsoll::{LogName, Offset};
+use plimsoll_broker::api::{QueueId, QueueSettings};
 use plimsoll_broker::catalogue::{BadCatalogue, Catalogue, Loader};
 use plimsoll_broker::event::Entry;
 use plimsoll_broker::logs::ends::{self, lock};
@@ -22,8 +24,10 @@ use std::path::{Path, PathBuf};
 
 const LOST: &str = "records that the broker needs are lost: bring this log back from a backup";
 
+pub(crate) const ALL: broker::Checks = broker::Checks { findings, balances: balances::read };
+
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
-pub(crate) fn findings(dir: &Path) -> Vec<Finding> {
+fn findings(dir: &Path) -> Vec<Finding> {
     if broker::is_of_cluster(dir) {
         return Vec::new();
     }
@@ -65,7 +69,7 @@ fn look(store: &Store) -> Result<Vec<Finding>, Failure> {
     let whose = |record: &Found<'_>| Directory::decode(record.payload).map(drop);
     found.extend(take_all(&dir, DIRECTORY, whose).err().flatten());
     for name in names.iter().filter(|name| name.as_str().starts_with(EVENTS)) {
-        found.extend(unplayed(&dir, name.as_str()));
+        found.extend(replay(&dir, name.as_str(), BTreeMap::new()).err().flatten());
     }
     // Read after the names: a queue is declared before it has a log.
     let catalogue = read_catalogue(&dir);
@@ -118,19 +122,23 @@ fn read_catalogue(dir: &Path) -> Result<Catalogue, Unused> {
     })
 }
 
-/// An event log that the broker cannot load.
-fn unplayed(dir: &Path, name: &str) -> Unused {
+/// The state of these queues and the unmoved messages, unless the broker cannot load the event log.
+fn replay(
+    dir: &Path,
+    name: &str,
+    queues: BTreeMap<QueueId, QueueSettings>,
+) -> Result<(Replay, YoungReplay), Unused> {
     // Which queues there are and what time it is makes no record wrong.
-    let mut replay = Replay::new(BTreeMap::new(), Frame { boot: 0, now_ms: 0, wall_ms: 0 });
+    let mut replay = Replay::new(queues, Frame { boot: 0, now_ms: 0, wall_ms: 0 });
     let (mut first, mut young) = (None, YoungReplay::default());
-    let taken = take_all(dir, name, |record| {
+    take_all(dir, name, |record| {
         first.get_or_insert(record.offset);
         let taken = Entry::decode(record.payload).and_then(|entry| {
             young.take(record.offset, &entry);
             replay.take(entry)
         });
         taken.map_err(|error| error.to_string())
-    });
+    })?;
     let is_cut = first.is_some_and(|first| first > Offset(0)) && !replay.restored();
     let cut = || {
         let detail = "the broker does not start: the log begins without a whole snapshot";
@@ -142,7 +150,10 @@ fn unplayed(dir: &Path, name: &str) -> Unused {
             ends::no_young(&OsFileSystem, dir, name, young.missing_from()?)?,
         ))
     };
-    taken.map_or_else(|wrong| wrong, |()| is_cut.then(cut).or_else(lost))
+    match is_cut.then(cut).or_else(lost) {
+        None => Ok((replay, young)),
+        wrong => Err(wrong),
+    }
 }
 
 /// Hands all records of a log to `take`, until it refuses one.

@@ -181,6 +181,8 @@ fn items_of(
     let whole_from = runtime.map_or(Offset(0), |runtime| runtime.expected_from(band));
     let whole_from = whole_from.min(shard.state.marked_from(queue, band));
     let state = shard.state.queue(queue);
+    let suspect_from = state.and_then(|state| state.suspect_from(band));
+    let whole_from = suspect_from.map_or(whole_from, |from| whole_from.min(from));
     let pin = runtime.and_then(|runtime| runtime.pin.upgrade());
     slots.map(move |(offset, slot)| {
         let is_finished =

@@ -1,0 +1,93 @@
+//! The balances of a single broker's queues, as a start would find them.
+
+use super::{damaged, read_catalogue, replay};
+use crate::output::numbers::count;
+use crate::storage::view::{self, Store};
+use plimsoll::Offset;
+use plimsoll_broker::api::{Balance, Band, QueueId, QueueSettings, Seq};
+use plimsoll_broker::logs;
+use plimsoll_broker::state::Queue;
+use plimsoll_broker::young::YoungReplay;
+use plimsoll_log::storage::broker::{self, QueueBalance};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+
+/// What the headers of a lane's log say.
+struct Lane {
+    band: Band,
+    end: Offset,
+    /// What is freed, and what a repair has declared lost.
+    gaps: Vec<Range<Offset>>,
+}
+
+/// Leaves out the queues whose logs cannot be read: other checks tell of those.
+pub(super) fn read(data: &Path) -> Vec<QueueBalance> {
+    let names = Store::open_any_layout(data).and_then(|store| store.names());
+    let (Ok(names), false) = (names, broker::is_of_cluster(data)) else { return Vec::new() };
+    let dir = data.join("logs");
+    // Only the first data directory has it.
+    let catalogue = read_catalogue(&dir).ok();
+    let shards = catalogue.as_ref().map_or(logs::SHARDS, |catalogue| catalogue.format().shards);
+    let mut by_shard = BTreeMap::<u8, BTreeMap<QueueId, Vec<Option<Lane>>>>::new();
+    // Before the events: a running broker frees a file only after the events that allow it.
+    for name in &names {
+        let Some((id, band)) = logs::parse_queue(name.as_str()) else { continue };
+        if catalogue.as_ref().is_none_or(|catalogue| catalogue.get_id(id).is_some()) {
+            let lanes = by_shard.entry(logs::shard(id, shards)).or_default().entry(id).or_default();
+            lanes.push(read_lane(&dir.join(name.as_str()), band));
+        }
+    }
+    let mut balances = BTreeMap::new();
+    for (shard, queues) in by_shard {
+        let ids = queues.keys().map(|id| (*id, QueueSettings::default())).collect();
+        let Ok((replay, mut young)) = replay(&dir, &logs::events(shard), ids) else { continue };
+        let mut state = replay.finish();
+        for (id, lanes) in queues {
+            let lanes: Option<Vec<Lane>> = lanes.into_iter().collect();
+            let Some((lanes, mut queue)) = lanes.zip(state.queue_mut(id)) else { continue };
+            lanes.into_iter().for_each(|lane| add_lane(&mut queue, id, lane, &mut young));
+            let meta = catalogue.as_ref().and_then(|catalogue| catalogue.get_id(id));
+            let name = meta.map(|meta| meta.name.as_str());
+            balances.insert((name, id), describe(&dir, id, name, queue.balance()));
+        }
+    }
+    balances.into_values().collect()
+}
+
+fn read_lane(log: &Path, band: Band) -> Option<Lane> {
+    let view = view::look(log, true).ok().filter(|view| view.damage().is_none())?;
+    let declared = view.found().segments.iter().map(|file| file.previous_end..file.base);
+    let gaps = std::iter::once(Offset::ZERO..view.head()).chain(declared).collect();
+    Some(Lane { band, end: view.tail(), gaps })
+}
+
+fn add_lane(
+    queue: &mut Queue,
+    id: QueueId,
+    Lane { band, end, gaps }: Lane,
+    young: &mut YoungReplay,
+) {
+    let taken_to = queue.taken_to(band);
+    let unmoved_end = young.finish(id, band, Some(end), taken_to).end();
+    // A running broker may have delivered more since the log was read.
+    queue.confirmed(band, unmoved_end.unwrap_or(end).max(taken_to), 0, Seq(1));
+    gaps.into_iter().for_each(|gap| queue.pass_gap(band, gap));
+}
+
+fn describe(dir: &Path, id: QueueId, name: Option<&str>, balance: Balance) -> QueueBalance {
+    let shown = name.map_or(format!("queue {id}"), |name| format!("queue {name:?}"));
+    let finding = (balance.missing != 0).then(|| {
+        let missing = count(balance.missing.unsigned_abs(), "confirmed message");
+        let detail = format!(
+            "{shown} misses {missing}: start the broker, and run `plimsoll queue reconcile`"
+        );
+        damaged(dir.join(format!("{}{id}", logs::QUEUES)), detail)
+    });
+    QueueBalance {
+        line: format!("{shown}: {}", crate::balance::line(&json!(balance))),
+        json: json!({ "queue": name, "id": id.to_string(), "balance": balance }),
+        finding,
+    }
+}
