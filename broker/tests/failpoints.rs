@@ -414,6 +414,7 @@ async fn a_running_broker_keeps_the_messages_that_a_cursor_has_passed() {
         let is_alerted = || broker.attention().iter().any(|item| item.reason == "balance");
         until_long("there is an alert", async || is_alerted()).await;
         assert_eq!(broker.balance(&jobs).await.unwrap().missing, missing.cast_signed());
+        fs.set_capacity(Some(fs.used()));
         match action {
             Some(action) => assert_eq!(broker.reconcile(&jobs, action).await.unwrap().missing, 0),
             None => drop(broker.purge(&jobs, false).await.unwrap()),

@@ -5,6 +5,7 @@ mod audit;
 pub(crate) mod backup;
 pub(crate) mod backup_file;
 mod backup_session;
+mod balance;
 mod catalogue;
 mod cluster;
 mod dead;
@@ -63,8 +64,8 @@ use crate::api::bounds::Bounds;
 use crate::api::{
     Attributes, Balance, Consumer, Declaration, Declared, Deleted, Exemptions, Explained,
     ExtraSettings, Fault, Feature, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId,
-    QueueSettings, QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, Reconcile,
-    SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    QueueSettings, QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX,
+    Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
@@ -152,11 +153,6 @@ impl Broker {
     #[must_use]
     pub fn troubled(&self) -> Vec<(QueueName, String, u64)> {
         self.inner.registry.troubled()
-    }
-
-    /// Queues whose balance is wrong, by name: how many messages are missing, and since when in Unix milliseconds.
-    pub(crate) fn unbalanced(&self) -> Vec<(QueueName, i64, u64)> {
-        self.inner.registry.unbalanced()
     }
 
     pub(crate) fn is_troubled(&self, name: &QueueName) -> bool {
@@ -613,24 +609,6 @@ impl Broker {
         let action = if paused { Action::Pause } else { Action::Resume };
         self.ask_audited(name, action, move |queue, answer| Command::Pause(queue, paused, answer))
             .await
-    }
-
-    /// What became of a queue's messages.
-    ///
-    /// # Errors
-    /// No such queue.
-    pub async fn balance(&self, name: &QueueName) -> Result<Balance, Fault> {
-        Ok(self.show_all(name).await?.2)
-    }
-
-    /// Delivers the missing messages of a queue again, or releases them, and gives the new balance. A right balance stays as it is.
-    ///
-    /// # Errors
-    /// No such queue, or of storage.
-    pub async fn reconcile(&self, name: &QueueName, action: Reconcile) -> Result<Balance, Fault> {
-        self.check_upgraded(Feature::Balances, "a queue can be reconciled").await?;
-        let command = move |queue, answer| Command::Reconcile(queue, action, answer);
-        self.ask_audited(name, Action::Reconcile, command).await
     }
 
     /// Why publishers and receivers wait (Q7).
