@@ -78,6 +78,8 @@ pub use enabled::*;
 #[cfg(feature = "failpoints")]
 mod enabled {
     use crate::api::Fault;
+    #[doc(hidden)]
+    pub use crate::bounds::draw as draw_bounds;
     use crate::broker::StartError;
     pub use fail;
 

@@ -14,6 +14,7 @@ mod audit;
 #[doc(hidden)]
 pub mod backup;
 pub mod boot;
+mod bounds;
 pub mod broker;
 pub mod catalogue;
 pub mod dedup;

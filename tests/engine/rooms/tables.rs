@@ -193,7 +193,7 @@ pub(super) const BROKER: House = House {
         // What it names, others only reach by a macro.
         ("failpoints", &["api", "broker"]),
     ],
-    open_to_all: &["share", "task", "tree"],
+    open_to_all: &["bounds", "share", "task", "tree"],
     reserved: &[
         ("OsFileSystem", &["broker"], "the real disk is handed in; only the start names it"),
         (

@@ -26,8 +26,6 @@ const SILENT_MAX: Duration = Duration::from_secs(5);
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How often a backup is checked for space that it keeps.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// So many queues are asked at once.
-pub(super) const AT_ONCE: usize = 256;
 
 /// What the node that sends a backup asks of each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]

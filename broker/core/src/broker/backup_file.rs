@@ -1,8 +1,9 @@
 //! Puts the catalogue and the cuts of queues into the order of a backup's file.
 
-use super::backup::{AT_ONCE, failed_in};
+use super::backup::failed_in;
 use crate::api::QueueId;
 use crate::backup::{self, CHUNK, Count, Deleted, End, Failed, Head, Record};
+use crate::bounds;
 use crate::catalogue::Catalogue;
 use crate::name::QueueName;
 use crate::owner::{Bookmark, Saved};
@@ -61,7 +62,9 @@ impl Export {
     ) -> Result<Vec<u8>, Failed> {
         let mut out = Vec::with_capacity(CHUNK + CHUNK / 8);
         if !self.has_declared {
-            for (_, Saved { cut, .. }) in self.cuts.range(self.declared..).take(AT_ONCE) {
+            for (_, Saved { cut, .. }) in
+                self.cuts.range(self.declared..).take(bounds::backup_queues())
+            {
                 backup::put(&mut out, &Record::Queue(Box::new(cut.record.clone())), &[]);
                 self.end
                     .damaged

@@ -3,11 +3,12 @@
 //! All queues of all nodes are pinned before any is cut. So the file has every message that was unfinished at one moment in between.
 //! Transfers between queues wait from the first pin until after the last cut, so that no dead letter is saved twice.
 
-use super::backup::{AT_ONCE, BRIEF, Question, Reply, failed, failed_in, shard_of, step};
+use super::backup::{BRIEF, Question, Reply, failed, failed_in, shard_of, step};
 use super::backup_file::{Export, put_deleted};
 use super::{Broker, in_time};
 use crate::api::{Fault, QueueId};
 use crate::backup::{self, CHUNK, Failed};
+use crate::bounds;
 use crate::name::QueueName;
 use crate::owner::{BackupStep, Bookmark, Cut, Listed, Pins, Saved, elsewhere};
 use crate::task::{lock, spawn_blocking};
@@ -88,7 +89,7 @@ impl Session {
                 && !self.pinned.contains_key(&listed.id)
                 && cluster.is_none_or(|of| of.serves(shard_of(listed.id)))
         });
-        for some in queues.chunks(AT_ONCE) {
+        for some in queues.chunks(bounds::backup_queues()) {
             let all =
                 join_all(some.iter().map(|(_, listed)| pin(broker, &self.pins, listed))).await;
             for ((name, listed), one) in some.iter().zip(all) {
@@ -107,7 +108,7 @@ impl Session {
         let mut pinned = Vec::from_iter(take(&mut self.pinned).into_values());
         pinned.sort_by(|one, other| one.1.record.name.cmp(&other.1.record.name));
         while !pinned.is_empty() {
-            let some = pinned.drain(..AT_ONCE.min(pinned.len()));
+            let some = pinned.drain(..bounds::backup_queues().min(pinned.len()));
             for one in join_all(some.map(|(listed, begun)| cut(broker, listed, begun))).await {
                 let Some((id, saved)) = one? else { continue };
                 if let Some(why) = saved.cut.damage.as_ref().filter(|_| !skips_damaged) {

@@ -39,6 +39,7 @@ pub(crate) use shard::{
     check_room, check_size,
 };
 
+use crate::bounds;
 use crate::task::{on_other_thread, spawn};
 use dead::DeadLetters;
 use deliver::Deliveries;
@@ -55,9 +56,6 @@ use std::time::Duration;
 use timetable::Timetables;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-
-/// How many commands are taken before what they staged is driven.
-const COMMANDS_A_TURN: usize = 128;
 
 pub(crate) struct Owner {
     inbox: Inbox,
@@ -235,14 +233,14 @@ impl Owner {
 
     /// Takes what else is done: one commit ends many publishes.
     fn take_done(&mut self) {
-        for _ in 0..COMMANDS_A_TURN {
+        for _ in 0..bounds::commands_a_turn() {
             let Some(Some(done)) = self.shard.work.next().now_or_never() else { return };
             self.done(done);
         }
     }
 
     fn take_handed(&mut self) {
-        for _ in 0..COMMANDS_A_TURN {
+        for _ in 0..bounds::commands_a_turn() {
             let Ok(handed) = self.inbox.handed.try_recv() else { return };
             self.handed(handed);
         }
@@ -250,7 +248,7 @@ impl Owner {
 
     /// Takes what else is there, so that one append serves many.
     fn take_commands(&mut self) {
-        for _ in 0..COMMANDS_A_TURN {
+        for _ in 0..bounds::commands_a_turn() {
             if !self.shard.takes_commands() || self.long.is_some() {
                 return;
             }

@@ -7,12 +7,10 @@ use super::load::{self, Opened};
 use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
 use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive, Verb};
+use crate::bounds;
 use crate::state::Queue;
 use crate::state::balance::Cause;
 use std::sync::Arc;
-
-/// A command that visits more messages than this runs on another thread.
-const LONG: u64 = 4_096;
 
 /// What an owner's work gives when it is done.
 pub(super) enum Done {
@@ -64,7 +62,7 @@ impl Owner {
         {
             return command.refuse(&fault);
         }
-        if self.visits(&command) > LONG && self.shard.stopping.is_none() {
+        if self.visits(&command) > bounds::long_command() && self.shard.stopping.is_none() {
             self.long = Some(command);
         } else if let Some(command) = self.shard.read_excerpts_first(command) {
             self.perform(command);

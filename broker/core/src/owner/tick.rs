@@ -2,14 +2,13 @@
 
 use super::shard::{Mode, Runtime, TICK};
 use super::{Owner, deliver};
+use crate::bounds;
 use std::time::Duration;
 
 /// How often there is a tick while nothing is to happen by time alone.
 const IDLE_TICK: Duration = Duration::from_secs(2);
 /// The same while receivers wait or messages are in flight.
 const QUIET_TICK: Duration = Duration::from_millis(250);
-/// Leases of one queue that are ended in one turn.
-const EXPIRE_A_TURN: usize = 1_000;
 
 impl Owner {
     /// Looks at what time brings, and says whether it has left queues for the next tick. `benches/features/count-instructions.py` leaves it out by its name.
@@ -38,9 +37,9 @@ impl Owner {
                 shard.watched.remove(queue);
                 continue;
             }
-            let next = deliveries.expire(shard, queue, EXPIRE_A_TURN);
+            let next = deliveries.expire(shard, queue, bounds::expire_a_turn());
             publishes.follow_up(shard, deliveries, next);
-            let next = deliver::wake(shard, queue, EXPIRE_A_TURN);
+            let next = deliver::wake(shard, queue, bounds::expire_a_turn());
             publishes.follow_up(shard, deliveries, next);
             deliveries.sweep_expired(shard, queue);
             deliver::end_hold(shard, queue, false);

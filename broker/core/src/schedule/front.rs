@@ -5,16 +5,12 @@ use super::lines::{Stage, Tier};
 use super::sweep::Sweep;
 use super::{STEPS_MAX, Schedule};
 use crate::api::{Band, Turn};
+use crate::bounds;
 use crate::event::Place;
 use crate::state::{BandState, Queue};
 use crate::throttle::Label;
 use plimsoll::Offset;
 
-/// Records of one look. Looks grow while few of their messages can go.
-const LOOK_MIN: usize = 512;
-const LOOK_MAX: usize = 16_384;
-/// A band is read on while fewer of its messages may have room.
-const HOPEFUL: u64 = 512;
 /// A band has so many messages in the index whatever the budget says, so that other queues cannot starve it.
 const INDEXED_MIN: u64 = 128;
 /// A sweep rests so many times as long as it has read.
@@ -57,8 +53,8 @@ pub(crate) struct Found {
 
 impl Look {
     /// Its messages will probably be delivered soon.
-    pub(crate) const fn is_worth_keeping(&self) -> bool {
-        self.records == LOOK_MIN
+    pub(crate) fn is_worth_keeping(&self) -> bool {
+        self.records == bounds::look_min()
     }
 }
 
@@ -81,7 +77,7 @@ impl Schedule {
 
     /// Turns by key need all keys. Otherwise the first messages that can go are enough.
     fn wants_more(&self, band: Band) -> bool {
-        band.turn() == Turn::Key || self.index.band(band).hopeful < HOPEFUL
+        band.turn() == Turn::Key || self.index.band(band).hopeful < bounds::hopeful_messages()
     }
 
     /// Messages that go before those of this tier in the index are about to be read.
@@ -106,13 +102,14 @@ impl Schedule {
             if grows {
                 let parked = (all - hopeful)
                     .saturating_sub(std::mem::replace(&mut front.waited, all - hopeful));
-                front.records = if band.turn() == Turn::Key && end.0 - from.0 > LOOK_MIN as u64 {
-                    LOOK_MAX
-                } else if parked > front.records as u64 / 2 {
-                    (front.records * 4).clamp(LOOK_MIN, LOOK_MAX)
-                } else {
-                    LOOK_MIN
-                };
+                front.records =
+                    if band.turn() == Turn::Key && end.0 - from.0 > bounds::look_min() as u64 {
+                        bounds::look_max()
+                    } else if parked > front.records as u64 / 2 {
+                        (front.records * 4).min(bounds::look_max()).max(bounds::look_min())
+                    } else {
+                        bounds::look_min()
+                    };
                 if front.is_diverse {
                     front.records = front.records.min(STEPS_MAX);
                 }
@@ -123,7 +120,7 @@ impl Schedule {
             {
                 front.sweep.take_if(|sweep| sweep.is_at_end);
                 let from = front.sweep.get_or_insert_with(|| Sweep::new(from, now)).next.max(from);
-                looks.push(Look { band, from, records: LOOK_MAX, is_sweep: true });
+                looks.push(Look { band, from, records: bounds::look_max(), is_sweep: true });
             }
         }
         looks
@@ -158,7 +155,8 @@ impl Schedule {
         let front = self.fronts.entry(band).or_default();
         if !look.is_sweep {
             front.next = front.next.max(next);
-            front.is_diverse = (self.index.len() - classes) * LOOK_MAX > look.records * STEPS_MAX;
+            front.is_diverse =
+                (self.index.len() - classes) * bounds::look_max() > look.records * STEPS_MAX;
         }
         if let Some(sweep) = front.sweep.as_mut().filter(|_| look.is_sweep) {
             (sweep.next, sweep.found, sweep.is_at_end) = (next, swept.into(), next >= end);

@@ -22,6 +22,7 @@ pub(crate) use groups::Expiry;
 pub(crate) use index::Held;
 
 use crate::api::{Band, NewMessage, QueueId, THROTTLES_MAX, Turn};
+use crate::bounds;
 use crate::event::Place;
 use crate::state::{Changes, Phase, Queue, Ready};
 use crate::task::drop_large;
@@ -37,8 +38,6 @@ use std::sync::Arc;
 /// Between two breaks, a schedule passes over at most so many classes, and wakes as many lines by their timers. One look adds
 /// at most as many classes.
 const STEPS_MAX: usize = 1_024;
-/// The most changed messages that are looked up at once. At a start, each one that was ever delivered has changed.
-const CHANGES_MAX: usize = 4_096;
 /// The line in which suspects wait while a receiver may have none.
 const SUSPECTS: u64 = 1;
 /// The line in which messages without an entry wait while there is no memory for one.
@@ -180,9 +179,10 @@ impl Schedule {
         entries.sort_unstable();
         entries.dedup();
         entries.retain(|place| !self.picked.contains(place));
-        if entries.len() > CHANGES_MAX || !self.changed.is_empty() {
+        if entries.len() > bounds::changes_at_once() || !self.changed.is_empty() {
             self.changed.extend(entries);
-            entries = self.changed.drain(..self.changed.len().min(CHANGES_MAX)).collect();
+            entries =
+                self.changed.drain(..self.changed.len().min(bounds::changes_at_once())).collect();
             if self.changed.is_empty() {
                 self.changed.shrink_to_fit();
             }

@@ -2,7 +2,8 @@
 
 use super::Sink;
 use crate::api::{Band, DeadReason, Fault, QueueId, Seq, StoredMessage};
-use crate::backup::{self, CHUNK, Message, Record};
+use crate::backup::{self, Message, Record};
+use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
 use crate::message::{self, BadMessage, Reference};
@@ -175,7 +176,7 @@ impl Logs {
         let (cut, offset, mut bytes) = (out.cut, Offset(out.at.position), 0);
         let known = cut.unfinished.known.range(Place { offset, ..cursor }..cursor);
         let known = known.take_while(|(_, of)| {
-            let fits = bytes < CHUNK;
+            let fits = bytes < bounds::backup_bytes();
             bytes += of.bytes as usize + 100;
             fits
         });
@@ -202,7 +203,7 @@ impl Logs {
         let (cut, from) = (out.cut, std::mem::replace(&mut out.at.position, end.offset.0));
         let Some(log) = self.sources.log(end.band) else { return Ok(()) };
         let mut reader = log.read_past_gap(Offset(from))?;
-        while reader.position() < end.offset && out.bytes.len() < CHUNK {
+        while reader.position() < end.offset && out.bytes.len() < bounds::backup_bytes() {
             let read = reader.next_with(|offset, millis, record| {
                 let place = Place { offset, ..end };
                 if place < end && !cut.unfinished.is_finished(place) {
@@ -233,7 +234,7 @@ impl Logs {
 impl Records for Logs {
     fn read(&self, cut: &Cut, at: &mut Bookmark, bytes: &mut Vec<u8>) -> Result<(), Fault> {
         let mut out = Output { cut, bytes, at };
-        while out.bytes.len() < CHUNK && !out.at.is_at_end {
+        while out.bytes.len() < bounds::backup_bytes() && !out.at.is_at_end {
             if let Some(schedule) = cut.schedules.get(out.at.schedules) {
                 backup::put(out.bytes, schedule, &[]);
                 out.at.schedules += 1;

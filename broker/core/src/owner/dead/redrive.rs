@@ -4,6 +4,7 @@
 use super::Sink;
 use super::by_id::{Ranges, ranges, search};
 use crate::api::{Fault, QueueId, Seq};
+use crate::bounds;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
 use crate::name::QueueName;
 use crate::owner::command::{Ends, Movable, Page, ReplyTo, Which};
@@ -13,12 +14,6 @@ use crate::owner::shard::{
 };
 use crate::state::{Departure, Queue};
 
-/// The most messages that are looked at in one step.
-const LOOKED_AT: usize = 1_000;
-/// The most messages and bytes that move at once.
-const MOVED_AT_ONCE: usize = 256;
-/// See [`MOVED_AT_ONCE`].
-const MOVED_BYTES: usize = 1 << 20;
 /// The most bytes that are read for that.
 const READ_BYTES: usize = 16 << 20;
 
@@ -56,11 +51,12 @@ impl Which {
     fn candidates(&self, state: &Queue) -> (Vec<Candidate>, bool) {
         let candidates: Vec<_> = match self {
             Self::Letters(after) => {
-                let places = state.perhaps_letters(*after, LOOKED_AT).into_iter();
+                let places =
+                    state.perhaps_letters(*after, bounds::redrive_candidates()).into_iter();
                 places.map(|(place, seq)| Candidate::of(state, seq, place)).collect()
             }
             Self::Dead(after) => {
-                let dead = state.dead(*after).take(LOOKED_AT);
+                let dead = state.dead(*after).take(bounds::redrive_candidates());
                 dead.map(|dead| Candidate::of(state, Some(dead.seq), dead.place)).collect()
             }
             Self::These(seqs, dead) => {
@@ -77,7 +73,7 @@ impl Which {
                 return (seqs.iter().map(one).collect(), false);
             }
         };
-        let more = candidates.len() == LOOKED_AT;
+        let more = candidates.len() == bounds::redrive_candidates();
         (candidates, more)
     }
 
@@ -175,7 +171,10 @@ fn read(
 ) -> Result<(Vec<Movable>, usize), String> {
     let (mut found, mut bytes, mut all) = (Vec::new(), 0, 0);
     for (at, one) in candidates.iter().enumerate() {
-        if found.len() >= MOVED_AT_ONCE || bytes >= MOVED_BYTES || all >= READ_BYTES {
+        if found.len() >= bounds::redrive_messages()
+            || bytes >= bounds::transfer_bytes()
+            || all >= READ_BYTES
+        {
             return Ok((found, at));
         }
         let (loaded, departure) = match one.look {
@@ -196,7 +195,7 @@ fn read(
         let size = loaded.bytes();
         all += size;
         // A large one moves alone.
-        if size > MOVED_BYTES && !found.is_empty() {
+        if size > bounds::transfer_bytes() && !found.is_empty() {
             return Ok((found, at));
         }
         let Some(loaded) = completer.complete(sources, loaded)? else { continue };

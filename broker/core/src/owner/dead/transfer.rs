@@ -4,6 +4,7 @@
 use super::redrive::{depart, look_for_movable};
 use super::{DeadLetters, Done, Sink};
 use crate::api::{DeadLetter, Fault, NewMessage, QueueId, Seq};
+use crate::bounds;
 use crate::event::{DeliveryId, Event};
 use crate::message;
 use crate::owner::command::{Command, Ends, Expected, ReplyTo, Step, Taken};
@@ -16,11 +17,6 @@ use crate::state::Transfer;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::collections::HashSet;
-
-/// The most messages and bytes that are moved at once.
-const MOVED_AT_ONCE: usize = 100;
-/// See [`MOVED_AT_ONCE`].
-const MOVED_BYTES: usize = 1 << 20;
 
 /// What was on its way when the broker ended is expected again, before any owner frees what it must be looked for in.
 pub(crate) fn expect_again<'a>(shards: impl Iterator<Item = &'a mut LoadedShard>) {
@@ -115,7 +111,7 @@ impl DeadLetters {
         let movable =
             state.movable().filter(|(id, _)| stays.is_none_or(|of| !of.contains(&id.seq)));
         let dead: Vec<_> = movable
-            .take(MOVED_AT_ONCE)
+            .take(bounds::transfer_messages())
             .map(|(id, dead)| {
                 let letter = DeadLetter {
                     queue,
@@ -235,7 +231,7 @@ fn copies(
             continue;
         };
         bytes += loaded.bytes();
-        if !taken.is_empty() && bytes > MOVED_BYTES {
+        if !taken.is_empty() && bytes > bounds::transfer_bytes() {
             break;
         }
         let Some(mut loaded) = completer.complete(sources, loaded)? else {

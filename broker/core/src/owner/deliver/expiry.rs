@@ -4,6 +4,7 @@
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{QueueId, Seq};
 use crate::boot::Time;
+use crate::bounds;
 use crate::event::{DeadReason, Event, Place};
 use crate::owner::shard::{
     Excerpts, LaneLog, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
@@ -13,8 +14,6 @@ use crate::state::NEVER;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 
-/// The most messages that are looked at, and removed, at once.
-const SWEEP_MAX: usize = 1_000;
 /// How long a record that cannot be read is not tried again, in milliseconds.
 const AGAIN_MS: u64 = 1_000;
 
@@ -43,7 +42,7 @@ impl Deliveries {
         if state.next_expiry() > now {
             return false;
         }
-        let mut places = state.perhaps_expired(now, SWEEP_MAX);
+        let mut places = state.perhaps_expired(now, bounds::expiry_messages());
         places.retain(|place| {
             let lane = runtime.lanes.get(&place.band);
             let first = lane.and_then(|lane| lane.ahead.messages.front());
@@ -208,7 +207,7 @@ fn look_at(
 
 fn look_from(log: &LaneLog, first: Place, time: &Time, swept: &mut Swept) -> Result<(), ReadError> {
     let mut reader = log.read_past_gap(first.offset)?;
-    for at in 0..SWEEP_MAX as u64 {
+    for at in 0..bounds::expiry_messages() as u64 {
         let place = Place { offset: Offset(first.offset.0 + at), ..first };
         // Behind the end nothing is known: what is published there meanwhile may expire.
         let Some(record) = reader.next()? else { return Ok(()) };

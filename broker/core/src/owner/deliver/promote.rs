@@ -5,23 +5,16 @@ use super::keys::{Keys, Whose};
 use super::read::{may_read, note_read, read_ahead};
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, QueueId, Seq, Turn};
+use crate::bounds;
 use crate::event::Place;
 use crate::message::Properties;
 use crate::owner::shard::{
-    AHEAD_MESSAGES, KEYS_SEEN, LOOK_BYTES, LaneLog, Mode, ReadDone, Shard, read_up_to, until_ms,
-    wanted,
+    LOOK_BYTES, LaneLog, Mode, ReadDone, Shard, read_up_to, until_ms, wanted,
 };
 use crate::state::BandState;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::hash::{DefaultHasher, Hash, Hasher};
-
-/// More are read when fewer than these are ready.
-const LOW: usize = 32;
-/// The same of messages that take turns by key, and how many are read then: a newcomer waits for these at most.
-const KEYED_LOW: usize = 8;
-/// See [`KEYED_LOW`].
-const KEYED: usize = 24;
 
 /// What was read.
 #[derive(Debug)]
@@ -55,25 +48,26 @@ impl Deliveries {
         }
         let (mut places, mut looks) = (Vec::new(), Vec::new());
         for band in runtime.lanes.keys() {
-            let low = if band.turn() == Turn::Key { KEYED_LOW } else { LOW };
+            let low =
+                if band.turn() == Turn::Key { bounds::keyed_low() } else { bounds::due_low() };
             let enough = low.max(want.saturating_sub(1));
             if band.turn() == Turn::Arrival || state.redeliveries(*band).nth(enough).is_some() {
                 continue;
             }
             if band.turn() == Turn::Due {
-                places.extend(state.due(*band, AHEAD_MESSAGES));
+                places.extend(state.due(*band, bounds::ahead_messages()));
                 continue;
             }
             let Some(range) = state.band(*band).filter(|range| range.fresh() > 0) else { continue };
             let taken = |offset| state.was_taken(Place { band: *band, offset });
             let keys = own.keys.entry(*band).or_default();
-            let next = keys.round(KEYED, taken);
+            let next = keys.round(bounds::keyed_messages(), taken);
             if next.is_empty() && keys.next >= range.end() {
                 // Others were forgotten.
                 *keys = Keys::default();
             }
             places.extend(next.into_iter().map(|offset| Place { band: *band, offset }));
-            if keys.len() < KEYS_SEEN && keys.next < range.end() {
+            if keys.len() < bounds::keys_seen() && keys.next < range.end() {
                 looks.push((*band, keys.next.max(range.cursor())));
             }
         }
@@ -88,7 +82,7 @@ impl Deliveries {
         match band.turn() {
             Turn::Arrival => read_ahead(shard, queue, band),
             Turn::Key | Turn::Due => {
-                let oldest = state.oldest_ready(band, AHEAD_MESSAGES);
+                let oldest = state.oldest_ready(band, bounds::ahead_messages());
                 self.read_promoted(shard, queue, oldest, Vec::new());
             }
         }
@@ -191,7 +185,7 @@ fn find_keys(band: Band, log: &LaneLog, from: Offset) -> Looked {
     };
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
-        while looked.found.len() < KEYS_SEEN && bytes < LOOK_BYTES {
+        while looked.found.len() < bounds::keys_seen() && bytes < LOOK_BYTES {
             let Some(offset) = reader.next_with(|offset, _, record| {
                 bytes += record.headers.len() + record.payload.len();
                 looked.found.push((offset, hash(record.headers)));

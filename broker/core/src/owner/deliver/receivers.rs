@@ -5,6 +5,7 @@ use super::share::Throughput;
 use super::suspects::Suspects;
 use super::{Deliveries, Sink};
 use crate::api::{Consumer, Declaration, Fault, QueueId, RECEIVE_MAX, Receive, Seq};
+use crate::bounds;
 use crate::event::DeliveryId;
 use crate::name::ConsumerName;
 use crate::owner::command::{Credit, Received, ReplyTo, TakenCredit};
@@ -20,8 +21,6 @@ const WAITING_MAX: usize = 10_000;
 pub(super) const CONSUMERS_MAX: usize = 1_000;
 /// How long after its last receive a consumer counts as being at work.
 const AT_WORK: Duration = Duration::from_secs(30);
-/// How long messages that were read ahead are kept after the last receive.
-const AHEAD_KEPT: Duration = Duration::from_secs(2);
 /// A consumer of AMQP that has credit left asks again within this time, unless its socket is full.
 const EXPECTED: Duration = Duration::from_millis(250);
 
@@ -228,8 +227,10 @@ impl Receivers {
 
     /// When the first wait ends. Without one, when a recent receiver is no longer expected.
     fn next_change(&self, now: Duration) -> Option<Duration> {
-        let recent =
-            [self.last.map(|at| at + AHEAD_KEPT), self.expected.as_ref().map(|(_, at)| *at)];
+        let recent = [
+            self.last.map(|at| at + Duration::from_millis(bounds::ahead_kept_ms())),
+            self.expected.as_ref().map(|(_, at)| *at),
+        ];
         let first_end = self.waiting.iter().map(|waiter| waiter.until).min();
         first_end.or(recent.into_iter().flatten().filter(|at| *at > now).min())
     }
@@ -244,7 +245,9 @@ impl Receivers {
     /// Somebody waits, or has received a moment ago: what is read ahead is worth its memory.
     pub(super) fn are_active(&self, now: Duration) -> bool {
         !self.waiting.is_empty()
-            || self.last.is_some_and(|last| now.saturating_sub(last) < AHEAD_KEPT)
+            || self.last.is_some_and(|last| {
+                now.saturating_sub(last) < Duration::from_millis(bounds::ahead_kept_ms())
+            })
     }
 
     /// After the shard was loaded again: whoever waited still does. Streams with deliveries in flight end, as these may be undone.

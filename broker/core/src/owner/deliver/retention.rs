@@ -4,6 +4,7 @@
 
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{QueueId, Seq};
+use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::owner::shard::{
     Excerpts, LOOK_BYTES, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
@@ -14,8 +15,6 @@ use plimsoll::Offset;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The most messages of one event, and the most queues of one step.
-const AT_ONCE: usize = 1_000;
 /// Between two steps of a round that waits.
 const PAUSE: Duration = Duration::from_millis(25);
 /// A smaller jump of the wall clock is taken for drift.
@@ -79,7 +78,7 @@ impl Deliveries {
             round.cutoff_ms = cutoff_ms;
         }
         let cutoff_ms = cutoff_ms.min(round.cutoff_ms);
-        for _ in 0..AT_ONCE {
+        for _ in 0..bounds::retention_at_once() {
             let round = &mut self.round;
             if round.is_reading || shard.journal.durable() < round.events || !shard.takes_commands()
             {
@@ -130,7 +129,7 @@ impl Deliveries {
         let runtime = shard.queues.get(&queue).filter(|_| dead > 0 || !ready.is_empty());
         let Some(runtime) = runtime else { return };
         tracing::info!(queue = %runtime.meta.name, ready = ready.len(), dead, "messages have expired: they are older than broker.retention");
-        for some in ready.chunks(AT_ONCE) {
+        for some in ready.chunks(bounds::retention_at_once()) {
             shard.because("unchanged for longer than broker.retention", |shard| {
                 self.remove_expired(shard, queue, some.to_vec());
             });
@@ -166,7 +165,8 @@ impl Deliveries {
 /// Begins to read the oldest messages that were never delivered. None if there are none.
 fn read_oldest(shard: &mut Shard<impl Sink>, queue: QueueId, cutoff_ms: u64) -> Option<()> {
     let state = shard.state.queue(queue)?;
-    let lists = state.bands().flat_map(|(band, _)| state.longest_ready(band, AT_ONCE));
+    let lists =
+        state.bands().flat_map(|(band, _)| state.longest_ready(band, bounds::retention_at_once()));
     // Their numbers are in their records.
     let lists = Vec::from_iter(
         lists.map(|of| Vec::from_iter(of.iter().map(|at| wanted(state, Seq(0), *at)))),

@@ -4,11 +4,12 @@ use super::Sink;
 use crate::api::{Fault, QueueId, RECEIVE_BYTES_MAX, StoredMessage};
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::AHEAD_BYTES;
-use crate::owner::shard::{
-    AHEAD_MESSAGES, Loaded, ReadDone, Runtime, Shard, read_places, read_range, wanted,
-};
+use crate::owner::shard::{Loaded, ReadDone, Runtime, Shard, read_places, read_range, wanted};
 use crate::state::Next;
+
+/// The most messages and bytes that one step of a peek reads.
+const STEP_MESSAGES: usize = 128;
+const STEP_BYTES: usize = 1 << 20;
 
 /// Reads the messages that a peek shows. Answers from a blocking thread.
 pub(crate) fn peek(
@@ -22,7 +23,7 @@ pub(crate) fn peek(
         let _ = answer.send(Err(shard.no_queue(queue)));
         return;
     };
-    let mut steps = state.plan_exact(max, AHEAD_MESSAGES);
+    let mut steps = state.plan_exact(max, STEP_MESSAGES);
     if deliveries.is_scheduled(queue) {
         state.add_unread(&mut steps, max);
     }
@@ -44,7 +45,7 @@ pub(crate) fn peek(
                 Next::Again(_) => wanted.map(|one| read_places(&sources, vec![one])),
                 Next::Fresh { band, from, .. } => sources
                     .log(band)
-                    .map(|log| read_range(queue, log, band, from, (AHEAD_MESSAGES, AHEAD_BYTES))),
+                    .map(|log| read_range(queue, log, band, from, (STEP_MESSAGES, STEP_BYTES))),
             };
             let Some(ReadDone { found, error, .. }) = read else { continue };
             let shown = |one: &Loaded| !one.is_over(&now) && step.holds(one.place);

@@ -5,14 +5,12 @@
 use super::{Done, Observer, Sink, explain};
 use crate::activity::Surveyed;
 use crate::api::{QueueId, Seq};
+use crate::bounds;
 use crate::event::Place;
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{Mode, Shard, Sources, Wanted, read_places, wanted};
-
-/// Queues of one turn.
-const CHUNK: usize = 128;
 
 /// The messages among which a queue's oldest ready one is, and since when that one is ready, in Unix milliseconds.
 #[derive(Debug)]
@@ -52,7 +50,9 @@ impl Observer {
         publishes: &mut Publishes,
         deliveries: &mut Deliveries,
     ) {
-        let queues = self.unsurveyed.split_off(self.unsurveyed.len().saturating_sub(CHUNK));
+        let queues = self
+            .unsurveyed
+            .split_off(self.unsurveyed.len().saturating_sub(bounds::survey_queues()));
         let unread: Vec<_> = queues
             .into_iter()
             .filter_map(|queue| self.survey_one(shard, publishes, deliveries, queue))

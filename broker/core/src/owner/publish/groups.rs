@@ -10,6 +10,7 @@ use crate::api::group::{
     COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, drop_claimed_return, is_role, rejoin, tenant_of,
 };
 use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
+use crate::bounds;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
@@ -21,7 +22,6 @@ use std::time::Duration;
 
 /// Publishes wait for a claim under this name, which no idempotency key has.
 pub(super) const CLAIMED: &str = "";
-const CANCELLED_A_TURN: usize = 1_000;
 const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// Checks the followers and members of a new publish. Gives those that are refused.
@@ -322,7 +322,7 @@ impl Upkeep {
             self.forget_at = now + FORGET_EVERY;
             state.forget_names(shard.time.wall_ms());
         }
-        let places: Vec<Place> = state.members_to_cancel(CANCELLED_A_TURN)?;
+        let places: Vec<Place> = state.members_to_cancel(bounds::cancelled_a_turn())?;
         Some(places.into_iter().map(|place| wanted(&state, Seq(0), place)).collect())
     }
 }

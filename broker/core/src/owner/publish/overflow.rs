@@ -12,13 +12,11 @@ use super::job::{Chunk, Job};
 use super::publishing::Publishing;
 use super::{Done, Publishes, Sink, groups};
 use crate::api::{Band, Fault, QueueId, Turn};
+use crate::bounds;
 use crate::event::{DeadReason, DeliveredItem, Event};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Amount, Loaded, Mode, Runtime, Shard};
 use std::collections::VecDeque;
-
-/// The most messages that one event drops.
-const DROPS_AN_EVENT: usize = 1_000;
 
 /// A band's ready messages from the oldest on, as far as memory knows them.
 struct Oldest {
@@ -298,7 +296,7 @@ fn oldest(
     let mut bands = oldest_known(shard, queue);
     let mut oldest = Vec::new();
     let mut unread = None;
-    while !over.is_nothing() && oldest.len() < DROPS_AN_EVENT {
+    while !over.is_nothing() && oldest.len() < bounds::drops_an_event() {
         // What is not known there may be older than all others.
         unread = bands.iter().find(|of| of.known.is_empty() && of.more).map(|of| of.band);
         let first = bands.iter_mut().filter(|of| !of.known.is_empty());
@@ -330,11 +328,11 @@ fn oldest_known(shard: &mut Shard<impl Sink>, queue: QueueId) -> Vec<Oldest> {
         };
         let oldest = |item: &DeliveredItem| unread.is_none_or(|unread| item.id.place < unread);
         let again = state.redeliveries(band).take_while(oldest);
-        let mut known: VecDeque<_> = again.take(DROPS_AN_EVENT).collect();
-        let mut more = state.fresh_ready(band) > 0 || known.len() == DROPS_AN_EVENT;
+        let mut known: VecDeque<_> = again.take(bounds::drops_an_event()).collect();
+        let mut more = state.fresh_ready(band) > 0 || known.len() == bounds::drops_an_event();
         // If messages have passed others, those that come again may be newer than those that were never delivered.
         let is_mixed = band.turn() == Turn::Arrival && state.taken_to(band) > range.cursor();
-        let last = known.get(DROPS_AN_EVENT - 1).map(|item| item.id.place.offset);
+        let last = known.get(bounds::drops_an_event() - 1).map(|item| item.id.place.offset);
         let in_order = band.turn() == Turn::Arrival && (is_mixed || last.is_none());
         if let Some(lane) = runtime.lanes.get_mut(&band).filter(|_| in_order) {
             lane.ahead.skip_to(range.cursor());

@@ -2,11 +2,10 @@
 
 use super::job::{Chunk, Job, Part};
 use super::stored::Append;
-use super::write_path::{
-    BACKLOG, BULK, Facts, MESSAGE_MAX, Overlaps, WINDOW, WritePath, choose_path,
-};
+use super::write_path::{Facts, Overlaps, WINDOW, WritePath, choose_path};
 use super::{Publishes, Sink};
 use crate::api::{Band, QueueId, Turn};
+use crate::bounds;
 use crate::event::{self, Place};
 use crate::logs::{Log, Ticket};
 use crate::owner::deliver::Deliveries;
@@ -45,7 +44,8 @@ impl Publishes {
             message.size() + 8 * message.headers.len() as u64
         });
         let now = shard.time.elapsed();
-        let is_bulk = || now < publishing.bulk_until || sizes.clone().sum::<u64>() >= BULK;
+        let is_bulk =
+            || now < publishing.bulk_until || sizes.clone().sum::<u64>() >= bounds::bulk_bytes();
         let gains = match shard.shared.shard_log {
             ShardLog::Always => true,
             ShardLog::Never => false,
@@ -62,7 +62,7 @@ impl Publishes {
             // Nothing of the log is freed while it has events of a later version.
             wants_shard: gains
                 && job.written.is_empty()
-                && sizes.all(|size| size <= MESSAGE_MAX)
+                && sizes.all(|size| size <= bounds::shared_message_bytes())
                 && !shard.state.has_newer(),
             shard_in_doubt: shard.unmoved.is_used() && !shard.journal.log().is_healthy(),
             in_flight: publishing.in_flight() > 0,
@@ -124,7 +124,7 @@ impl Publishes {
             shard.shared.large.note_small(chunk.at.boot_ms);
         }
         // Such a queue is likely to get more of them.
-        if !chunk.is_shared && chunk.amount().bytes > MESSAGE_MAX {
+        if !chunk.is_shared && chunk.amount().bytes > bounds::shared_message_bytes() {
             publishing.bulk_until = now + WINDOW;
         }
     }
@@ -140,7 +140,10 @@ fn shares_with_leases(
 ) -> bool {
     let goes_on = || {
         bands.iter().any(|(band, ..)| shard.unmoved.has_unmoved((queue, *band)))
-            && shard.state.queue(queue).is_some_and(|state| state.counts().ready < BACKLOG)
+            && shard
+                .state
+                .queue(queue)
+                .is_some_and(|state| state.counts().ready < bounds::backlog_messages())
     };
     bands.iter().all(|(band, ..)| band.turn() == Turn::Arrival)
         && (goes_on() || deliveries.is_awaited(shard, queue))

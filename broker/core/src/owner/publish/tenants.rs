@@ -4,10 +4,11 @@ use super::job::{Job, Part};
 use super::shares::{Facts, Shares};
 use super::{Done, Publishes, Sink};
 use crate::api::{Band, QueueId, Turn};
+use crate::bounds;
 use crate::event::Place;
 use crate::message::Properties;
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{KEYS_SEEN, LOOK_BYTES, LaneLog, Shard};
+use crate::owner::shard::{LOOK_BYTES, LaneLog, Shard};
 use crate::state::Queue;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
@@ -167,7 +168,7 @@ impl Publishes {
 fn look(log: &LaneLog, range: Range<Offset>) -> Result<Looked, ReadError> {
     let (mut looked, mut bytes) = (Looked::default(), 0);
     let mut reader = log.read_past_gap(range.start.max(log.head()))?;
-    for _ in 0..KEYS_SEEN {
+    for _ in 0..bounds::keys_seen() {
         let read = reader.next_with(|offset, _, record| {
             bytes += record.headers.len() + record.payload.len();
             let tenant = Properties::of(record.headers).ok().and_then(Properties::tenant);

@@ -6,14 +6,10 @@ use super::groups::{self, Gathered};
 use super::job::Job;
 use super::unique::{Unique, Verdict};
 use crate::api::{Fault, Published};
+use crate::bounds;
 use crate::dedup::Look;
 use crate::owner::shard::Shard;
 use crate::state::groups::Verdict as InGroup;
-
-/// The most bytes and messages of one append.
-const CHUNK_BYTES: u64 = 1 << 20;
-/// See [`CHUNK_BYTES`].
-const CHUNK_MESSAGES: usize = 256;
 
 /// What a publish meets at its next message.
 pub(super) enum Upcoming {
@@ -33,7 +29,7 @@ pub(super) fn look_ahead(
     job: &mut Job,
     mut unique: Option<&mut Unique>,
 ) -> Upcoming {
-    let mut picks = Vec::with_capacity(job.messages.len().min(CHUNK_MESSAGES));
+    let mut picks = Vec::with_capacity(job.messages.len().min(bounds::publish_messages()));
     let mut bytes = 0;
     let now = shard.time.boot_ms();
     // A key that comes twice in one chunk is new only once.
@@ -45,7 +41,7 @@ pub(super) fn look_ahead(
         if job.answers[at].is_some() {
             continue;
         }
-        if picks.len() == CHUNK_MESSAGES {
+        if picks.len() == bounds::publish_messages() {
             break;
         }
         // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
@@ -122,7 +118,7 @@ pub(super) fn look_ahead(
         match look {
             Look::New => {
                 let size = message.size();
-                if bytes + size > CHUNK_BYTES && !picks.is_empty() {
+                if bytes + size > bounds::publish_bytes() && !picks.is_empty() {
                     break;
                 }
                 bytes += size + encoding_max(message);

@@ -1,17 +1,10 @@
 //! Which log a publish goes to: its queue's own, or its shard's. Pure.
 
+use crate::bounds;
 use std::time::Duration;
 
-/// The largest message that a shard's log takes. Its entry must fit into the smallest file.
-pub(super) const MESSAGE_MAX: u64 = 32 << 10;
-/// A publish of so many bytes is worth a sync of its own.
-pub(super) const BULK: u64 = 64 << 10;
-/// With so many ready messages, a new one does not get its lease soon.
-pub(super) const BACKLOG: u64 = 1_000;
 /// How long evidence counts. A change of the way costs each queue a sync, so it must be rare.
 pub(super) const WINDOW: Duration = Duration::from_secs(1);
-/// So many publishes of a window, and a quarter of all, must meet one to another queue.
-const OVERLAPS_MIN: u64 = 16;
 
 /// Tells whether the queues of a shard would gain by sharing syncs.
 #[derive(Debug, Default)]
@@ -30,7 +23,7 @@ impl Overlaps {
         }
         self.publishes += 1;
         self.overlaps += u64::from(overlaps);
-        if self.overlaps >= OVERLAPS_MIN.max(self.publishes / 4) {
+        if self.overlaps >= bounds::overlaps_min().max(self.publishes / 4) {
             self.frequent_until = self.window_ends + WINDOW;
         }
     }

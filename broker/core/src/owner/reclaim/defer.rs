@@ -4,6 +4,7 @@
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
+use crate::bounds;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place, pack_delay};
 use crate::logs::Log;
 use crate::message::Life;
@@ -13,9 +14,6 @@ use crate::owner::shard::{Mode, Runtime, Shard, message_of};
 use crate::state::{Kept, Queue};
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
-
-/// The most that are deferred at once.
-pub(super) const DEFER_MAX: usize = 10_000;
 
 /// What was read: each message, and how many milliseconds it still waits.
 #[derive(Debug, Default)]
@@ -78,7 +76,7 @@ impl Reclaimer {
         shard.touched.insert(queue);
         if deliveries.is_scheduled(queue) {
             // Those without a delay must be ready before later ones of their keys pass them.
-            let next = deliver::wake(shard, queue, DEFER_MAX);
+            let next = deliver::wake(shard, queue, bounds::deferred_messages());
             publishes.follow_up(shard, deliveries, next);
         }
     }

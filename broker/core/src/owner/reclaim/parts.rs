@@ -3,11 +3,12 @@
 //! Which parts are needed is read from the band's records, so parts that never got one go too. This takes turns with other relocations:
 //! no record may move to the side log while it is being looked for.
 
-use super::defer::{DEFER_MAX, read_waiting};
+use super::defer::read_waiting;
 use super::relocate::{AGAIN, Copied, files, times, worth};
 use super::truncate::{quiet, worth_skipping};
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId, Seq, Turn};
+use crate::bounds;
 use crate::event::{DeliveryId, Place};
 use crate::logs;
 use crate::message::Reference;
@@ -29,8 +30,6 @@ use std::time::Duration;
 const EVERY: Duration = Duration::from_millis(100);
 /// The most bytes of records that one step reads.
 const SCAN_BYTES: usize = 128 << 20;
-/// A message is relocated only after it has been the oldest for so long.
-const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 type VolumeId = (LaneId, u32);
 
@@ -217,7 +216,8 @@ fn begin(
     if now < progress.paused_until {
         return None;
     }
-    let is_stuck = std::mem::take(&mut progress.goes_on) || waited >= STUCK_AFTER;
+    let is_stuck = std::mem::take(&mut progress.goes_on)
+        || waited >= Duration::from_millis(bounds::stuck_ms());
     if is_stuck
         && first.is_some_and(|at| at < known_to)
         && pin.is_none()
@@ -375,7 +375,11 @@ fn unblock(
     let is_ordered = shard.queues.get(&queue).is_some_and(Runtime::is_ordered);
     let waiting = match band.turn() == Turn::Due && !is_ordered {
         true => vec![place.offset],
-        false => state.untaken(band).take_while(|at| *at <= place.offset).take(DEFER_MAX).collect(),
+        false => state
+            .untaken(band)
+            .take_while(|at| *at <= place.offset)
+            .take(bounds::deferred_messages())
+            .collect(),
     };
     read_waiting(shard, queue, band, lane.own.clone(), waiting);
     Some(())

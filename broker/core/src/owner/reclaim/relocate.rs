@@ -4,9 +4,10 @@
 //! durable before an event says where it is, and that event before the file goes: a crash leaves the one or the other. The
 //! side log is kept small in the same way, by copying to its own end.
 
-use super::defer::{DEFER_MAX, keeping, read_waiting};
+use super::defer::{keeping, read_waiting};
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, HEADERS_MAX, QueueId};
+use crate::bounds;
 use crate::event::DeliveryId;
 use crate::logs::{self, Log};
 use crate::owner::shard::{Mode, Shard, append_copy, wrap_relocated};
@@ -25,12 +26,8 @@ pub(super) const AGAIN: Duration = Duration::from_secs(30);
 const TURN_BYTES: u64 = 8 << 20;
 /// See [`TURN_BYTES`].
 const APPEND_BYTES: u64 = 1 << 20;
-/// Logs whose messages are counted in one turn.
-const LOGS_A_TURN: usize = 16;
 /// The most messages that one look counts. It is more than can be worth a copy in a file of the default size.
 const LOOK_MAX: usize = 1 << 18;
-/// What goes must be so many times as large as what is copied.
-const TIMES: u64 = 8;
 /// The same while space runs short.
 const TIMES_PRESSED: u64 = 2;
 /// What a record takes beside its message.
@@ -126,7 +123,7 @@ fn as_sealed(log: &Log) -> Vec<(Offset, u64)> {
 }
 
 pub(super) fn times(level: Level) -> u64 {
-    if level > Level::Ok { TIMES_PRESSED } else { TIMES }
+    if level > Level::Ok { TIMES_PRESSED } else { bounds::relocation_gain() }
 }
 
 /// Of a large message only the record is copied here, which seldom has more than its start and usual headers.
@@ -179,7 +176,7 @@ impl Reclaimer {
         logs.rotate_left(looked_at);
         let mut counted = 0;
         for (queue, band) in logs {
-            if counted == LOGS_A_TURN {
+            if counted == bounds::relocated_logs() {
                 break;
             }
             self.side.last = Some((queue, band));
@@ -210,7 +207,7 @@ impl Reclaimer {
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
                 let waiting: Vec<_> = waiting
                     .map(|one| one.at)
-                    .take(DEFER_MAX.min(shard.memory.account().part(1 << 16)))
+                    .take(bounds::deferred_messages().min(shard.memory.account().part(1 << 16)))
                     .collect();
                 if !can_copy(shard, items.iter()) {
                     continue;

@@ -2,14 +2,13 @@
 //! in a cluster saves the keys to the dedup log as it goes, and its successor reads only the messages behind them.
 
 use super::{Done, Reclaimer, Sink};
+use crate::bounds;
 use crate::dedup::{self, CarriedEntry, saved};
 use crate::logs::Log;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{Shard, append_copy};
 use plimsoll::{NewRecord, Offset};
 
-/// Keys are saved after so many bytes of messages.
-const SAVE_EVERY: u64 = 16 << 20;
 /// Records of one append.
 const BATCH: usize = 16;
 
@@ -25,7 +24,7 @@ impl Reclaimer {
         {
             return;
         }
-        keys.save_at = publishes.stored_bytes() + SAVE_EVERY;
+        keys.save_at = publishes.stored_bytes() + bounds::save_keys_bytes();
         let (at, mut entries, mut ends) = (shard.time.stamp(), Vec::new(), Vec::new());
         for (queue, runtime) in &shard.queues {
             for (band, log) in runtime.own_logs() {

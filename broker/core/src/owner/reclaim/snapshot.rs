@@ -1,6 +1,7 @@
 //! Snapshots, and freeing the shard's log: up to the last whole snapshot or the oldest unmoved message, whichever comes first.
 
 use super::{Done, Reclaimer, Sink};
+use crate::bounds;
 use crate::event::Entry;
 use crate::owner::shard::{Shard, Then};
 use crate::share::{Charge, Use};
@@ -11,18 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A snapshot is written when there are so many times its size of entries since the last one.
-const SNAPSHOT_TIMES: u64 = 4;
-/// Files since the last snapshot that call for another, so that small disks get their files back.
-const SNAPSHOT_SEGMENTS: usize = 4;
 /// Between two tries of a snapshot that does not fit the reserve.
 const RETRY: Duration = Duration::from_millis(250);
 /// A snapshot waits at most so long for memory, or for the reserve to grow on a disk with room.
 const GROWTH_WAIT: Duration = Duration::from_secs(30);
 /// Commands wait at most so long for files to be freed.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Smaller snapshots are encoded within milliseconds.
-const LARGE: u64 = 256 << 10;
 
 type Parts = Vec<Vec<u8>>;
 
@@ -36,7 +31,7 @@ async fn encode<T: Send + 'static>(
     bytes: u64,
     work: impl FnOnce(&state::Shard) -> T + Send + 'static,
 ) -> T {
-    if bytes < LARGE {
+    if bytes < bounds::large_snapshot_bytes() {
         return work(state);
     }
     let taken = std::mem::take(state);
@@ -64,7 +59,10 @@ async fn choose(
 ) -> Option<(Parts, Detail)> {
     shard.state.stores_balances |= !shard.shared.registry.omits_balances.load(Ordering::Relaxed);
     let estimate = shard.funds.needs.now;
-    if may_wait && estimate >= LARGE && estimate > memory.account().room_for_snapshot() {
+    if may_wait
+        && estimate >= bounds::large_snapshot_bytes()
+        && estimate > memory.account().room_for_snapshot()
+    {
         return None;
     }
     let least = encode(&mut shard.state, estimate, state::Shard::least_snapshot_bytes).await;
@@ -176,11 +174,13 @@ impl Reclaimer {
         }
         let (written, since) =
             (shard.journal.written_bytes(), &bases[bases.partition_point(|base| *base <= begin)..]);
-        let long = written >= shard.shared.snapshot_bytes.max(last_bytes * SNAPSHOT_TIMES);
-        let many = since.len() + 1 >= SNAPSHOT_SEGMENTS && written > last_bytes;
+        let long =
+            written >= shard.shared.snapshot_bytes.max(last_bytes * bounds::snapshot_times());
+        let many = since.len() + 1 >= bounds::snapshot_files() && written > last_bytes;
         // The space of moved messages comes back even if nothing else happens.
         let frees = since.first().is_some_and(|base| *base <= oldest);
-        let moved = shard.unmoved.is_used() && frees && written >= last_bytes * SNAPSHOT_TIMES;
+        let moved =
+            shard.unmoved.is_used() && frees && written >= last_bytes * bounds::snapshot_times();
         self.snapshot.is_due = match shard.funds.is_any_disk_full() {
             true => frees && self.is_due_on_full_disk(shard),
             false => {
@@ -330,7 +330,8 @@ mod tests {
             let heartbeat = tokio::spawn(async move { beat.send(()) });
             let mut state = state::Shard::default();
             state.history.is_merged = true;
-            let parts = encode(&mut state, LARGE, state::Shard::snapshot).await;
+            let parts =
+                encode(&mut state, bounds::large_snapshot_bytes(), state::Shard::snapshot).await;
             assert!(heartbeat.is_finished() && state.history.is_merged);
             assert_eq!(parts, state.snapshot());
         });

@@ -6,6 +6,7 @@
 use super::dedup_log::carry;
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
+use crate::bounds;
 use crate::dedup::{CarriedEntry, ENTRY_LEN};
 use crate::owner::dead::DeadLetters;
 use crate::owner::load::Loader;
@@ -23,10 +24,6 @@ const CARRY_PARTS: u64 = 128;
 /// In a cluster, finished messages are truncated before the copies write them to the queue's log, if that saves so many bytes. Each copy
 /// then has to begin a new log, which takes several syncs.
 const WORTH_SKIPPING: u64 = 256 << 10;
-/// How long a log without a message must be quiet before its last file is given up as well. Its idempotency keys have usually ended by then.
-const QUIET: Duration = Duration::from_secs(10 * 60);
-/// The same while space runs short.
-const QUIET_PRESSED: Duration = Duration::from_secs(2);
 /// How often these are looked for.
 const EMPTIED_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two looks at all queues while space runs short, for each queue.
@@ -119,7 +116,11 @@ pub(super) fn worth_skipping(shard: &Shard<impl Sink>) -> u64 {
 pub(super) fn quiet(shard: &Shard<impl Sink>) -> Duration {
     let is_pressed =
         shard.shared.node.pressure().level > Level::Ok || shard.shared.account.is_peer_short();
-    if is_pressed { QUIET_PRESSED } else { QUIET }
+    if is_pressed {
+        Duration::from_millis(bounds::quiet_pressed_ms())
+    } else {
+        Duration::from_millis(bounds::quiet_ms())
+    }
 }
 
 impl Reclaimer {

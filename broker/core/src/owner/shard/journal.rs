@@ -3,6 +3,7 @@
 //! Many batches may be in flight. Each names the offset behind the one before it, so one that fails takes all later ones along.
 
 use crate::api::Fault;
+use crate::bounds;
 use crate::event::{Entry, YoungEntry};
 use crate::logs::{Log, Ticket};
 use plimsoll::error::{AppendError, CommitError, Outcome};
@@ -14,11 +15,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// The most bytes and entries of one append; a larger entry goes alone. The files that an append needs are had before any of it
-/// is written, and on a full disk there are only small ones.
-const BATCH_BYTES: usize = 40 << 10;
-/// See [`BATCH_BYTES`].
-const BATCH_ENTRIES: usize = 4_096;
 /// Room for an event about a few messages, so that it is encoded without growing.
 const USUAL_ENTRY: usize = 96;
 /// About what a record takes beside its entry.
@@ -325,7 +321,8 @@ impl Journal {
         let mut batch = Vec::new();
         let mut len = 0;
         while let Some(entry) = self.pending.front() {
-            let too_much = len + entry.bytes.len() > BATCH_BYTES || batch.len() == BATCH_ENTRIES;
+            let too_much = len + entry.bytes.len() > bounds::journal_bytes()
+                || batch.len() == bounds::journal_entries();
             if too_much && !batch.is_empty() {
                 break;
             }

@@ -2,6 +2,7 @@
 
 use super::parts::PartsLog;
 use crate::api::Band;
+use crate::bounds;
 use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::{Log, Reader};
 use crate::message::{self, MessageHead};
@@ -10,9 +11,6 @@ use plimsoll::error::ReadError;
 use plimsoll::{LogName, NewRecord, Offset, Record};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Up to so many entries are passed over by reading on. A new reader costs about as much.
-const SKIP_MAX: u64 = 256;
 
 /// The owner changes it, and threads that read look into it.
 #[derive(Clone, Debug, Default)]
@@ -206,8 +204,9 @@ impl<'a> EntryReader<'a> {
     }
 
     fn entry(&mut self, at: Offset) -> Result<Option<Entry>, ReadError> {
-        let is_near =
-            |reader: &Reader| (reader.position()..reader.position().plus(SKIP_MAX)).contains(&at);
+        let is_near = |reader: &Reader| {
+            (reader.position()..reader.position().plus(bounds::skip_entries())).contains(&at)
+        };
         let mut reader = match self.reader.take().filter(is_near) {
             Some(reader) => reader,
             None => self.log.read_from(at)?,

@@ -1,8 +1,8 @@
 //! A shard's part in the [account of memory](crate::share::MemoryAccount).
 
-use super::queue::AHEAD_BYTES;
 use super::{Shard, Sink};
 use crate::api::{Fault, QueueId, Seq};
+use crate::bounds;
 use crate::event::Place;
 use crate::share::{Balance, Charge, MemoryAccount, StateBytes, Use, short_of_memory};
 use crate::state::memory::ENTRY;
@@ -130,6 +130,6 @@ impl<D: Sink> Shard<D> {
         let account = self.memory.account();
         let all = (account.limit() / 64).min(account.balance().free() / 16);
         let each = usize::try_from(all).unwrap_or(usize::MAX) / self.watched.len().max(1);
-        each.clamp(AHEAD_MIN, AHEAD_BYTES)
+        each.max(AHEAD_MIN).min(bounds::ahead_bytes())
     }
 }

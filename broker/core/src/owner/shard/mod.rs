@@ -33,13 +33,10 @@ pub(super) use large::NEVER_LARGE;
 pub(crate) use large::{LargeMessages, check_room, check_size};
 pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
 pub(super) use parts::{PartsLog, PartsWriter};
-pub(super) use queue::{
-    AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Lane, LaneState, Loaded, Runtime,
-    ahead_messages,
-};
+pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};
 pub(super) use read::{
-    Completer, KEYS_SEEN, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places,
-    read_range, read_up_to, until_ms, wanted,
+    Completer, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range,
+    read_up_to, until_ms, wanted,
 };
 pub(crate) use registry::{Listed, Registry};
 pub(crate) use reserve::Blocked;

@@ -5,6 +5,7 @@ use super::lane_log::{LaneLog, SharedUnmoved};
 use crate::api::{
     Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
 };
+use crate::bounds;
 use crate::catalogue::QueueEntry;
 use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::logs::Log;
@@ -15,16 +16,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
 
-/// The most messages and bytes read ahead for one queue.
-pub(crate) const AHEAD_MESSAGES: usize = 128;
-/// The same of messages that are delivered in the order of their log. Each read has to find its place first.
-pub(crate) const IN_ORDER_MESSAGES: usize = 512;
-/// See [`AHEAD_MESSAGES`].
-pub(crate) const AHEAD_BYTES: usize = 1 << 20;
-
 /// How many messages are read ahead with so many bytes. Even an empty one takes memory.
 pub(crate) fn ahead_messages(bytes: usize) -> usize {
-    IN_ORDER_MESSAGES.min(bytes / 256)
+    bounds::in_order_messages().min(bytes / 256)
 }
 
 /// A message that was read.

@@ -1,11 +1,12 @@
 //! Reads messages from a queue's logs: on from an offset, or one by one wherever they are.
 
 use super::lane_log::{LaneLog, LaneReader};
-use super::queue::{AHEAD_BYTES, Loaded, Runtime};
+use super::queue::{Loaded, Runtime};
 use super::side_log::unwrap_relocated;
 use super::{Shard, Shared, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
+use crate::bounds;
 use crate::event::Place;
 use crate::logs::Log;
 use crate::message::{self, Life, Reference};
@@ -18,8 +19,6 @@ use plimsoll::{Offset, Record};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How far a band is looked through for keys. A longer backlog goes through the scheduler.
-pub(crate) const KEYS_SEEN: usize = 5_000;
 /// The most bytes of one look.
 pub(crate) const LOOK_BYTES: usize = 16 << 20;
 /// A read that is bounded gives up after so many failures.
@@ -96,7 +95,7 @@ impl Sources {
             has_groups,
             bands: runtime.open_logs(),
             side: side.clone(),
-            ahead_bytes: AHEAD_BYTES,
+            ahead_bytes: bounds::ahead_bytes(),
         }
     }
 

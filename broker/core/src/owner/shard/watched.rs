@@ -1,13 +1,12 @@
 //! Which queues a tick looks at. Its work is bounded, however many there are.
 
 use crate::api::{ByQueue, QueueId};
+use crate::bounds;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// How often an owner looks at leases, waits that are over, and what can be freed.
 pub(crate) const TICK: Duration = Duration::from_millis(25);
-/// The most queues that one step of a tick looks at.
-const QUEUES_A_TICK: usize = 256;
 
 /// A pass over queues, which may take several ticks.
 #[derive(Debug, Default)]
@@ -19,7 +18,7 @@ impl Pass {
         if self.is_over() {
             self.0 = all();
         }
-        self.0.drain(..self.0.len().min(QUEUES_A_TICK)).collect()
+        self.0.drain(..self.0.len().min(bounds::queues_a_tick())).collect()
     }
 
     pub(crate) fn is_over(&self) -> bool {

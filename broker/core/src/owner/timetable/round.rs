@@ -3,6 +3,7 @@
 use super::{Asked, Busy, Sink, Timetables, next_time};
 use crate::api::Band;
 use crate::api::{Fault, NewMessage, PublishAnswer, Published, QueueId, SCHEDULE_HEADER, Seq};
+use crate::bounds;
 use crate::message;
 use crate::name::QueueName;
 use crate::owner::command::ReplyTo;
@@ -25,8 +26,6 @@ use tokio::sync::oneshot;
 const RETRY: Duration = Duration::from_secs(5);
 /// The same at least, for one that waits for its rate.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-/// A round takes no further schedule once it has looked at so many, or has so many messages.
-const ROUND_MAX: usize = 256;
 
 /// Why a message is published.
 pub(crate) enum Source {
@@ -281,7 +280,7 @@ impl Timetables {
             }
         }
         // A run on request goes alone, so that a due time sees it as unfinished.
-        for _ in 0..if round.sources.is_empty() { ROUND_MAX } else { 0 } {
+        for _ in 0..if round.sources.is_empty() { bounds::schedules_a_round() } else { 0 } {
             let Some(name) = busy.due.pop_first() else { break };
             match round.add_due(shard, queue, &name) {
                 Ok(false) => {
@@ -291,7 +290,7 @@ impl Timetables {
                 Ok(true) => {}
                 Err(fault) => busy.fail(shard, Source::Due(name, 0), &fault),
             }
-            if round.messages.len() >= ROUND_MAX {
+            if round.messages.len() >= bounds::schedules_a_round() {
                 break;
             }
         }

@@ -2,12 +2,13 @@
 
 use super::{Scheduler, throttle_event};
 use crate::api::{NoMessages, QueueId, RECEIVE_BYTES_MAX, Receive};
+use crate::bounds;
 use crate::event::{NO_QUEUE, Place, Stamp, ThrottleEvent};
 use crate::owner::deliver::choose::Chosen;
 use crate::owner::deliver::read::may_read;
 use crate::owner::deliver::receivers::Waiter;
 use crate::owner::deliver::{Deliveries, Sink};
-use crate::owner::shard::{AHEAD_MESSAGES, Loaded, Shard, until_ms};
+use crate::owner::shard::{Loaded, Shard, until_ms};
 use crate::schedule::{Expiry, Pick};
 use crate::state::{Phase, Queue};
 use crate::throttle::Tokens;
@@ -197,7 +198,7 @@ impl Deliveries {
     /// How many messages the receivers from `at` on can take. One read serves them all.
     fn demand(&mut self, shard: &Shard<impl Sink>, queue: QueueId, mut at: usize) -> usize {
         let all = Receive {
-            max: AHEAD_MESSAGES,
+            max: bounds::ahead_messages(),
             wait: Duration::ZERO,
             lease: None,
             consumer: None,
@@ -309,7 +310,7 @@ impl Deliveries {
         let now_ms = shard.time.boot_ms();
         let expired = self
             .scheduler(shard, queue)
-            .map(|(of, state)| of.schedule.expired(&state, now_ms, AHEAD_MESSAGES));
+            .map(|(of, state)| of.schedule.expired(&state, now_ms, bounds::ahead_messages()));
         let Some(expired) = expired.filter(|all| !all.is_empty()) else { return };
         allow_passing(shard, queue, expired.iter().map(|(place, _)| *place));
         self.remove_expired(

@@ -18,8 +18,9 @@ pub(crate) use sessions::keep_sets;
 use super::{Deliveries, Sink};
 use crate::api::{QueueId, Turn};
 use crate::boot::Time;
+use crate::bounds;
 use crate::event::{Event, ThrottleEvent};
-use crate::owner::shard::{KEYS_SEEN, Loaded, Pass, Shard, TICK};
+use crate::owner::shard::{Loaded, Pass, Shard, TICK};
 use crate::schedule::{Pick, Schedule};
 use crate::state::{Queue, QueueMut};
 use crate::throttle::{News, Restore, Rules};
@@ -33,8 +34,6 @@ use std::time::Duration;
 const MAINTAIN_EVERY: Duration = Duration::from_millis(250);
 /// So many queues without a scheduler or a session are looked at each time, in turn.
 const IDLE_AT_ONCE: usize = 64;
-/// How long an index is kept after the last receive. To build it again, the whole backlog may have to be read.
-const INDEX_KEPT: Duration = Duration::from_secs(10 * 60);
 
 /// What an owner keeps for all its paced queues.
 #[derive(Debug, Default)]
@@ -131,7 +130,7 @@ impl Pacing {
 /// Whether a queue needs the scheduler. One that `is_paced` for its fairness keys stays so until their backlog is gone.
 fn needs_pacing(state: &Queue, is_paced: bool) -> bool {
     let settings = state.settings();
-    let short = if is_paced { 0 } else { KEYS_SEEN as u64 };
+    let short = if is_paced { 0 } else { bounds::keys_seen() as u64 };
     state.has_throttles()
         || !settings.ordering_key.is_empty()
         || settings.max_in_flight_per_key > 0
@@ -320,7 +319,8 @@ impl Deliveries {
                 if idle > MAINTAIN_EVERY {
                     of.cache = Cache::default();
                 }
-                idle > INDEX_KEPT || (state.counts().ready == 0 && !of.schedule.index.is_empty())
+                idle > Duration::from_millis(bounds::index_kept_ms())
+                    || (state.counts().ready == 0 && !of.schedule.index.is_empty())
             });
             if is_useless {
                 self.drop_scheduler(shard, queue);

@@ -3,12 +3,12 @@
 use super::hold::HeldNack;
 use crate::api::{NewMessage, QueueId, Seq};
 use crate::boot::Time;
+use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::owner::deliver::read::{end_unreadable, may_read, note_read};
 use crate::owner::deliver::{Deliveries, Done, FollowUp, Sink};
 use crate::owner::shard::{
-    AHEAD_BYTES, IN_ORDER_MESSAGES, LOOK_BYTES, Loaded, Mode, ReadDone, Shard, Sources, message_of,
-    read_up_to, wanted,
+    LOOK_BYTES, Loaded, Mode, ReadDone, Shard, Sources, message_of, read_up_to, wanted,
 };
 use crate::schedule::{Found, Look, Unread};
 use crate::state::Phase;
@@ -68,8 +68,10 @@ impl Deliveries {
             .filter(|of| is_allowed && of.receivers.are_active(shard.time.elapsed()))?;
         let (pacing, state) = (own.pacing.as_mut()?, shard.state.queue(queue)?);
         let scheduler = pacing.scheduler.as_mut().filter(|of| !of.is_looking)?;
-        let (mut looks, unread) =
-            (scheduler.schedule.looks(state, now), scheduler.schedule.unread(IN_ORDER_MESSAGES));
+        let (mut looks, unread) = (
+            scheduler.schedule.looks(state, now),
+            scheduler.schedule.unread(bounds::in_order_messages()),
+        );
         if looks.is_empty() && unread.is_none() {
             return None;
         }
@@ -212,7 +214,7 @@ impl Deliveries {
             if !scheduler.schedule.published(&state, place, || rules.label(content)) {
                 return;
             }
-            if content.payload.len() <= AHEAD_BYTES {
+            if content.payload.len() <= bounds::ahead_bytes() {
                 scheduler.cache.put(Loaded::published(place, seq, content, at, wall));
             }
         }

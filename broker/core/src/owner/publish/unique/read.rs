@@ -3,11 +3,11 @@
 
 use super::{Key, Keyed};
 use crate::api::{Band, Fault, QueueId};
+use crate::bounds;
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::{Done, Publishes, Sink, groups};
 use crate::owner::shard::{
-    KEYS_SEEN, LaneLog, Loaded, Mode, Read, ReadDone, Shard, Sources, Wanted, read_range,
-    read_up_to, wanted,
+    LaneLog, Loaded, Mode, Read, ReadDone, Shard, Sources, Wanted, read_range, read_up_to, wanted,
 };
 use crate::state::groups::Joiner;
 use plimsoll::Offset;
@@ -91,7 +91,8 @@ impl Publishes {
         });
         let unread = band.or_else(|| {
             let from = unique.known_relocated?;
-            let kept = state.kept_relocated().skip_while(|of| of.at < from).take(KEYS_SEEN);
+            let kept =
+                state.kept_relocated().skip_while(|of| of.at < from).take(bounds::keys_seen());
             let kept: Vec<_> =
                 kept.map(|of| (wanted(state, of.id.seq, of.id.place), of.at)).collect();
             (!kept.is_empty()).then_some(Unread::Relocated(kept))
@@ -187,7 +188,7 @@ fn read_band(
         log,
         band,
         from,
-        (KEYS_SEEN.min(sources.ahead_bytes / 64), sources.ahead_bytes),
+        (bounds::keys_seen().min(sources.ahead_bytes / 64), sources.ahead_bytes),
     );
     let stopped = if let Read::Ahead { next, .. } = what { next } else { from };
     let next = match error {

@@ -4,12 +4,11 @@
 //! before it: 64 ms for a round of 8 MiB. So a round that is not urgent takes small steps.
 
 use crate::boot::Time;
+use crate::bounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The bytes of one step. Smaller writes would cost more requests, and have zeros written ahead of them.
-const STEP: u64 = 256 << 10;
 /// The pause after each step of reading. Smaller reads would not help, because the kernel reads ahead as fast as it is asked.
 const PAUSE: Duration = Duration::from_millis(6);
 /// A shard is at rest when it has written nothing for so long. A shorter time would mistake a stalled commit for rest.
@@ -56,7 +55,7 @@ impl Pace {
 
     /// The most bytes that are to be on their way to the disk at a time.
     pub(super) fn write_max(&self) -> u64 {
-        if self.demand.is_urgent() { u64::MAX } else { STEP }
+        if self.demand.is_urgent() { u64::MAX } else { bounds::move_step_bytes() }
     }
 
     /// How many of the next logs, which get so many bytes each, are written together. At least one.

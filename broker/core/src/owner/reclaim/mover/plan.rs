@@ -2,6 +2,7 @@
 
 use super::RETRY;
 use super::copy::{Item, Round, Task};
+use crate::bounds;
 use crate::event::Place;
 use crate::logs::Log;
 use crate::owner::reclaim::{Reclaimer, Sink};
@@ -11,16 +12,8 @@ use plimsoll::{Level, Offset, SegmentView};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a message stays in the shard's log at most.
-const AGE_MAX_MS: u64 = 5 * 60 * 1_000;
-/// The most bytes and bands of one round. Its messages are in memory together.
-const ROUND_BYTES: u64 = 8 << 20;
-/// See [`ROUND_BYTES`].
-const ROUND_BANDS: usize = 256;
 /// The most bytes that are tried of a band whose last move failed.
 const PROBE_BYTES: u64 = 16 << 10;
-/// How long a broker that is stopping begins new rounds.
-const STOP_MOVING: Duration = Duration::from_secs(3);
 /// On a full disk so many bytes may be written again for each byte of events. So the events take a small part of the log, and nothing is
 /// written while nothing happens.
 const REWRITE_TIMES: u64 = 32;
@@ -43,7 +36,9 @@ impl Reclaimer {
         too_many: bool,
         now: Duration,
     ) -> Option<Round> {
-        if shard.stopping.is_some_and(|until| now + STOP_MAX > until + STOP_MOVING) {
+        if shard.stopping.is_some_and(|until| {
+            now + STOP_MAX > until + Duration::from_millis(bounds::stop_moving_ms())
+        }) {
             return None;
         }
         let is_pressed = shard.unmoved.level > Level::Ok;
@@ -126,18 +121,21 @@ fn own_log(shard: &Shard<impl Sink>, (queue, band): LaneId) -> Option<&Log> {
 fn quiet_until(shard: &Shard<impl Sink>, wall: u64) -> u64 {
     let due_at = |band: &Source| match band.unmoved.lock().confirmed().next() {
         _ if band.is_wanted || band.retry_at.is_some() => 0,
-        first => first.map_or(wall, |(_, slot)| slot.millis) + AGE_MAX_MS,
+        first => first.map_or(wall, |(_, slot)| slot.millis) + bounds::unmoved_ms(),
     };
-    shard.unmoved.bands.values().map(due_at).fold(wall + AGE_MAX_MS, u64::min)
+    shard.unmoved.bands.values().map(due_at).fold(wall + bounds::unmoved_ms(), u64::min)
 }
 
 /// What is to be moved: `all`, or what a publish waits for, what is old, and the entries `before` an offset.
 fn due(shard: &Shard<impl Sink>, all: bool, before: Option<Offset>, now: Duration) -> Vec<Task> {
-    let (mut tasks, mut left, wall) =
-        (Vec::new(), ROUND_BYTES.min(shard.memory.account().limit() / 128), shard.time.wall_ms());
+    let (mut tasks, mut left, wall) = (
+        Vec::new(),
+        bounds::move_bytes().min(shard.memory.account().limit() / 128),
+        shard.time.wall_ms(),
+    );
     let bands = |wanted| shard.unmoved.bands.iter().filter(move |(_, of)| of.is_wanted == wanted);
     for (id, Source { unmoved, is_wanted, retry_at }) in bands(true).chain(bands(false)) {
-        if left == 0 || tasks.len() == ROUND_BANDS {
+        if left == 0 || tasks.len() == bounds::move_bands() {
             break;
         }
         if !is_wanted && retry_at.is_some_and(|at| now < at) {
@@ -145,16 +143,18 @@ fn due(shard: &Shard<impl Sink>, all: bool, before: Option<Offset>, now: Duratio
         }
         let mut unmoved = unmoved.lock();
         let Some((_, first)) = unmoved.confirmed().next() else { continue };
-        let end =
-            if all || *is_wanted || retry_at.is_some() || wall.abs_diff(first.millis) >= AGE_MAX_MS
-            {
-                unmoved.confirmed_end()
-            } else if unmoved.oldest() < before {
-                let last = unmoved.confirmed().rfind(|(_, slot)| Some(slot.at) < before);
-                last.map_or(Offset(0), |(offset, _)| offset.plus(1))
-            } else {
-                continue;
-            };
+        let end = if all
+            || *is_wanted
+            || retry_at.is_some()
+            || wall.abs_diff(first.millis) >= bounds::unmoved_ms()
+        {
+            unmoved.confirmed_end()
+        } else if unmoved.oldest() < before {
+            let last = unmoved.confirmed().rfind(|(_, slot)| Some(slot.at) < before);
+            last.map_or(Offset(0), |(offset, _)| offset.plus(1))
+        } else {
+            continue;
+        };
         let Some(to) = own_log(shard, *id).cloned() else { continue };
         let (mut bytes, most) = (0, if retry_at.is_some() { PROBE_BYTES } else { left });
         let items = items_of(shard, *id, unmoved.confirmed()).take_while(|item| {
