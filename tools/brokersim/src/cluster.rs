@@ -1,4 +1,4 @@
-//! The nodes of a run, and what an operator does with them.
+//! The nodes of a run, or its single broker, and what an operator does with them.
 
 use crate::node::{HTTP_PORT, Node, Settings};
 use crate::os::{self, BALANCER, Cut};
@@ -7,6 +7,7 @@ use brokerlab::client::{Answer, Client, Wire};
 use fastrand::Rng;
 use http::Method;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// A client of one machine, or of [`BALANCER`].
@@ -47,13 +48,15 @@ impl Drop for Partition {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     /// The wall clocks differ, and are set.
-    pub(crate) is_skewed: bool,
+    is_skewed: bool,
+    /// Clients are to make no requests now.
+    pub(crate) is_idle: Cell<bool>,
 }
 
 impl Cluster {
     pub(crate) async fn start(settings: Settings, is_skewed: bool, chance: &mut Rng) -> Self {
         let nodes = (1..=settings.nodes).map(|machine| Node::new(machine, settings, chance.fork()));
-        let cluster = Self { nodes: nodes.collect(), is_skewed };
+        let cluster = Self { nodes: nodes.collect(), is_skewed, is_idle: Cell::new(false) };
         for node in cluster.shuffled(chance) {
             cluster.set_clock(node, chance);
             node.start();
@@ -61,6 +64,11 @@ impl Cluster {
         }
         cluster.healthy().await;
         cluster
+    }
+
+    /// The broker, if it is a single one.
+    pub(crate) fn single(&self) -> Option<&Node> {
+        self.nodes.first().filter(|_| self.nodes.len() == 1)
     }
 
     pub(crate) fn shuffled(&self, chance: &mut Rng) -> Vec<&Node> {
@@ -88,14 +96,19 @@ impl Cluster {
     }
 
     /// Waits until every node is ready, and sees a leader and three whole replicas of each shard. Gives that view.
+    /// A single broker must be ready and at level ok, and has no view.
     pub(crate) async fn healthy(&self) -> Value {
         let view = until("the cluster is healthy", 60, async || {
             let mut view = Value::Null;
             for node in &self.nodes {
                 let mut client = client(node.machine);
                 let why = |why| format!("machine {}: {why}", node.machine);
-                view = done(client.get("/api/v1/cluster").await).map_err(why)?;
-                check_view(&view, self.nodes.len()).map_err(why)?;
+                if self.single().is_some() {
+                    node.is_at("ok").await?;
+                } else {
+                    view = done(client.get("/api/v1/cluster").await).map_err(why)?;
+                    check_view(&view, self.nodes.len()).map_err(why)?;
+                }
                 if !matches!(client.status("/readyz").await, Ok(200)) {
                     return Err(why("it is not ready".into()));
                 }

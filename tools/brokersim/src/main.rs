@@ -15,6 +15,7 @@ macro_rules! say {
     };
 }
 
+mod bounds;
 mod clients;
 mod cluster;
 mod disk;
@@ -31,7 +32,7 @@ use clap::{Parser, value_parser};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Simulates clusters of whole brokers, breaks them, and says whether their promises held.
+/// Simulates whole brokers, alone or in clusters, breaks them, and says whether their promises held.
 #[derive(Parser)]
 #[command(name = "brokersim", version, max_term_width = 100)]
 enum Command {
@@ -82,6 +83,14 @@ fn main() -> ExitCode {
             if !plimsoll_cluster::planted::ARE_BUILT =>
         {
             eprintln!("brokersim: this build has no planted faults; build it with --profile lab");
+            return ExitCode::from(2);
+        }
+        Command::Run(run::Args { plan, .. }) | Command::Runs { plan, .. }
+            if !plan.is_possible() =>
+        {
+            eprintln!(
+                "brokersim: a scene or fault needs a cluster, or needs --single; see README.md"
+            );
             return ExitCode::from(2);
         }
         Command::Run(args) => run::run(&args),

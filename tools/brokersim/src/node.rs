@@ -1,11 +1,13 @@
 //! One machine with its broker, started and stopped as `plimsoll serve` does it.
 
+use crate::cluster::client;
 use crate::disk::Disk;
 use crate::os;
+use crate::wait::done;
 use brokerlab::client::TOKEN;
 use fastrand::Rng;
 use plimsoll::fs::sim::Seeded;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions, ShardLog};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listener};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,6 +21,7 @@ const CLUSTER_PORT: u16 = 7273;
 /// What all nodes of a run have in common.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
+    /// One is a single broker, which is no node of a cluster.
     pub(crate) nodes: usize,
     /// Nodes know each other by names, and not by addresses.
     pub(crate) names: bool,
@@ -30,6 +33,9 @@ pub(crate) struct Settings {
     sync_after: Duration,
     snapshot_bytes: u64,
     recent_max: usize,
+    segment_size: u64,
+    shard_log: ShardLog,
+    shards_used: u8,
 }
 
 impl Settings {
@@ -44,6 +50,22 @@ impl Settings {
             sync_after: Duration::from_secs([3, 3, 3, 30][chance.usize(..4)]),
             snapshot_bytes: [2 << 10, 64 << 10][chance.usize(..2)],
             recent_max: [0, 1 << 20][chance.usize(..2)],
+            // Small files, so that a short run fills and frees some.
+            segment_size: 256 << 10,
+            shard_log: ShardLog::Auto,
+            shards_used: 8,
+        }
+    }
+
+    /// Draws the bounds that are options of the broker.
+    pub(crate) fn draw_bounds(&mut self, chance: &mut Rng) {
+        self.segment_size = [64 << 10, 128 << 10, 256 << 10][chance.usize(..3)];
+        self.snapshot_bytes = [1, 256, 2 << 10, 64 << 10][chance.usize(..4)];
+        // A cluster has no shard log, and its scenes need queues with different leaders.
+        if self.nodes == 1 {
+            let modes = [ShardLog::Auto, ShardLog::Auto, ShardLog::Always, ShardLog::Never];
+            self.shard_log = modes[chance.usize(..4)];
+            self.shards_used = [1, 2, 8][chance.usize(..3)];
         }
     }
 
@@ -94,6 +116,12 @@ impl Node {
         is_up && self.disk.is_well() && os::with(|os| os.machines[self.machine].is_well())
     }
 
+    /// Whether its broker shows this level of pressure.
+    pub(crate) async fn is_at(&self, level: &str) -> Result<(), String> {
+        let shown = done(client(self.machine).get("/api/v1/node").await)?["level"].take();
+        if shown == level { Ok(()) } else { Err(format!("its level is {shown}")) }
+    }
+
     /// Takes the process for one fault, unless another has it.
     pub(crate) fn claim(&self) -> bool {
         !std::mem::replace(&mut self.state().is_claimed, true)
@@ -132,10 +160,8 @@ impl Node {
         });
     }
 
-    async fn serve(self, event_loop: EventLoop, stop: Arc<Notify>) -> anyhow::Result<()> {
-        let Self { machine, settings, .. } = self;
-        let listener = Listener::bind(HttpOptions::new(os::address(machine, HTTP_PORT).into()))?;
-        let for_amqp = plimsoll_amqp::Listener::bind(os::address(machine, AMQP_PORT).into(), None)?;
+    async fn cluster_options(&self) -> anyhow::Result<ClusterOptions> {
+        let Self { machine, settings, .. } = *self;
         let for_nodes = tokio::net::TcpListener::bind(os::address(machine, CLUSTER_PORT)).await?;
         let cluster = ClusterOptions::new(for_nodes, settings.address(machine), &[b's'; 32]);
         let mut cluster = cluster.map_err(anyhow::Error::msg)?;
@@ -143,19 +169,29 @@ impl Node {
         if settings.one_command_line || machine > 1 || self.state().number.is_some() {
             cluster.join = (1..=settings.nodes).map(|other| settings.address(other)).collect();
         }
+        Ok(cluster)
+    }
+
+    async fn serve(self, event_loop: EventLoop, stop: Arc<Notify>) -> anyhow::Result<()> {
+        let Self { machine, settings, .. } = self;
+        let listener = Listener::bind(HttpOptions::new(os::address(machine, HTTP_PORT).into()))?;
+        let for_amqp = plimsoll_amqp::Listener::bind(os::address(machine, AMQP_PORT).into(), None)?;
+        let is_node = settings.nodes > 1;
+        let cluster = if is_node { Some(self.cluster_options().await?) } else { None };
         let mut options = BrokerOptions::new(vec!["/data".into()]);
         options.fs = Some(Arc::new(Disk { files: self.disk.files.process(), ..self.disk.clone() }));
-        // Small files, so that a short run fills and frees some.
         (options.payload_max, options.snapshot_bytes) = (8 << 10, settings.snapshot_bytes);
-        (options.node.segment_size, options.node.recent_max) = (256 << 10, settings.recent_max);
+        (options.node.segment_size, options.node.recent_max) =
+            (settings.segment_size, settings.recent_max);
+        (options.shard_log, options.shards_used) = (settings.shard_log, settings.shards_used);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
         options.node.limits.memory.limit = settings.memory_limit.map(plimsoll::limits::Size);
         let mut extra = ExtraOptions::default();
         extra.retention = settings.retention;
         let starting = listener.listen();
         let broker = tokio::select! {
-            started = Box::pin(Broker::start_with(options, extra, Some(cluster))) => started?,
-            () = stop.notified() => return Ok(()),
+            started = Box::pin(Broker::start_with(options, extra, cluster)) => started?,
+            () = stop.notified(), if is_node => return Ok(()),
         };
         self.state().number = broker.node_number();
         if let Some(token) = TOKEN.get() {
@@ -166,7 +202,7 @@ impl Node {
         event_loop.commit_for(broker.nodes());
         let has_left = tokio::select! {
             () = stop.notified() => false,
-            () = broker.left() => true,
+            () = broker.left(), if is_node => true,
         };
         let stop_delay = self.state().stop_delay;
         server.withdraw(&broker, stop_delay).await;

@@ -27,9 +27,15 @@ pub(crate) struct Plan {
     /// Storms and outages have these faults
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) faults: Vec<Fault>,
-    /// Three nodes, and no features are drawn
+    /// Three nodes at most, and no features are drawn
     #[arg(long, requires = "scenes")]
     pub(crate) small: bool,
+    /// A single broker, and no cluster
+    #[arg(long)]
+    pub(crate) single: bool,
+    /// Draw no small bounds, as in a small run of a cluster
+    #[arg(long)]
+    default_bounds: bool,
 }
 
 /// At least one, in any order. Each has a chance of one in `odds`, or none if that is 0.
@@ -50,18 +56,17 @@ fn flag<T: ValueEnum>(name: &str, values: &[T]) -> Option<String> {
 }
 
 impl Plan {
-    /// All is drawn in any case, so a run stays the same when its plan is given.
-    pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
+    fn draw_for_cluster(chance: &mut Rng) -> (Vec<Scene>, Vec<Feature>, Vec<Fault>) {
         let mut scenes = subset(chance, |scene| match scene {
             Scene::Storm => 2,
             Scene::Outage => 6,
             Scene::OldLender | Scene::Retention => 100,
-            scene if ON_THE_SIDE.contains(&scene) => 0,
+            scene if ON_THE_SIDE.contains(&scene) || !scene.suits_cluster() => 0,
             _ => 20,
         });
         let mut features = subset(chance, |feature| match feature {
             Feature::Load => 2,
-            Feature::Cancelling | Feature::Groups | Feature::Large => 0,
+            Feature::Cancelling | Feature::Groups | Feature::Large | Feature::Model => 0,
             _ => 3,
         });
         // Drawn on the side, so that the seeds which tests name keep their runs.
@@ -73,7 +78,26 @@ impl Plan {
         let mut side = Rng::with_seed(chance.get_seed().rotate_left(17));
         features.extend((side.u8(..4) == 0).then_some(Feature::Cancelling));
         scenes.extend(ON_THE_SIDE.into_iter().filter(|_| side.u8(..20) == 0));
+        features.extend((side.u8(..3) == 0).then_some(Feature::Model));
         let faults = subset(chance, |of| if of == Fault::Crash { 2 } else { 3 });
+        (scenes, features, faults)
+    }
+
+    /// Few features, so that a run is short.
+    fn draw_for_single(chance: &mut Rng) -> (Vec<Scene>, Vec<Feature>, Vec<Fault>) {
+        let scenes = subset(chance, |scene: Scene| scene.odds_alone().unwrap_or(0));
+        let features = subset(chance, |feature| match feature {
+            Feature::Model => 2,
+            Feature::Load => 6,
+            _ => 12,
+        });
+        (scenes, features, subset(chance, |fault: Fault| fault.odds_alone().unwrap_or(0)))
+    }
+
+    /// All is drawn in any case, so a run stays the same when its plan is given.
+    pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
+        let draw = if self.single { Self::draw_for_single } else { Self::draw_for_cluster };
+        let (scenes, features, faults) = draw(chance);
         if self.scenes.is_empty() {
             self.scenes = scenes;
             // After other faults, leaders still move for a while, and nodes are on probation.
@@ -89,9 +113,20 @@ impl Plan {
             (self.scenes, self.features) = (vec![Scene::Retention], Vec::new());
             self.faults = vec![Fault::Crash];
         }
+        if self.scenes.contains(&Scene::Days) {
+            self.scenes.retain(|scene| !scene.needs().is_some_and(Feature::needs_short_run));
+        }
         self.features.extend(self.scenes.iter().filter_map(|scene| scene.needs()));
         let keeps_keys = self.keeps_keys();
         self.features.retain(|feature| keeps_keys || !feature.needs_keys());
+        if self.scenes.contains(&Scene::Days) {
+            self.features.retain(|feature| !feature.needs_short_run());
+        }
+        if self.scenes.contains(&Scene::Idle) {
+            // The clients of the others never rest.
+            self.features = vec![Feature::Model];
+            self.scenes.retain(|scene| scene.needs().is_none_or(|needed| needed == Feature::Model));
+        }
         self.features.sort();
         self.features.dedup();
         self
@@ -101,14 +136,42 @@ impl Plan {
         self.scenes.iter().all(|scene| scene.keeps_keys())
     }
 
+    pub(crate) fn sets_clocks(&self) -> bool {
+        self.faults.contains(&Fault::Clock) || self.scenes.contains(&Scene::ClockSteps)
+    }
+
+    /// Whether delays and times to live are exact. A cluster measures them by wall clocks, and a single broker does across a reboot.
+    pub(crate) fn keeps_times(&self) -> bool {
+        let only_faults =
+            self.scenes.iter().all(|scene| matches!(scene, Scene::Storm | Scene::Outage));
+        let never_reboots = only_faults && !self.faults.contains(&Fault::Crash);
+        !self.sets_clocks() || self.single && never_reboots
+    }
+
+    /// The seeds that are stored for small runs of clusters need the defaults.
+    pub(crate) fn draws_bounds(&self) -> bool {
+        !self.default_bounds && (self.single || !self.small)
+    }
+
+    /// Whether the named scenes and faults suit the number of brokers.
+    pub(crate) fn is_possible(&self) -> bool {
+        if !self.single {
+            return self.scenes.iter().all(|scene| scene.suits_cluster());
+        }
+        self.scenes.iter().all(|scene| scene.odds_alone().is_some())
+            && self.faults.iter().all(|fault| fault.odds_alone().is_some())
+    }
+
     /// As a command line.
     pub(crate) fn flags(&self) -> String {
         let lists = [
             flag("scene", &self.scenes),
             flag("features", &self.features),
             flag("faults", &self.faults),
+            self.small.then(|| "--small".into()),
+            self.single.then(|| "--single".into()),
+            self.default_bounds.then(|| "--default-bounds".into()),
         ];
-        Vec::from_iter(lists.into_iter().flatten().chain(self.small.then(|| "--small".into())))
-            .join(" ")
+        Vec::from_iter(lists.into_iter().flatten()).join(" ")
     }
 }

@@ -1,7 +1,8 @@
-//! One run, in a process of its own: a cluster starts, faults strike under load, and then all must be delivered.
+//! One run, in a process of its own: a cluster or a single broker starts, faults strike under load, and then all must be delivered.
 
+use crate::bounds;
 use crate::clients::{
-    Feature, progress,
+    self, Feature, progress,
     queues::{Queues, TOTALS},
     tokens,
 };
@@ -10,7 +11,7 @@ use crate::mutants;
 use crate::node::Settings;
 use crate::os;
 use crate::plan::Plan;
-use crate::scenes::{self, Scene, retention, storm::Fault};
+use crate::scenes::{self, Scene, retention};
 use fastrand::Rng;
 use std::fmt;
 use std::rc::Rc;
@@ -30,7 +31,7 @@ pub(crate) struct Args {
     /// It decides everything that happens
     pub(crate) seed: u64,
     #[command(flatten)]
-    plan: Plan,
+    pub(crate) plan: Plan,
     /// Switch this known mistake on
     #[arg(long, value_parser = mutants::names())]
     pub(crate) mutant: Option<String>,
@@ -72,7 +73,7 @@ pub(crate) fn run(args: &Args) -> ! {
     let clients = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, async {
-            let play = tokio::time::timeout(Duration::from_secs(900), play(&args, chance));
+            let play = tokio::time::timeout(Duration::from_secs(1_800), play(&args, chance));
             play.await.expect("the run ends");
             let (confirmed, delivered) = TOTALS.get();
             assert!(confirmed > 0, "the run has tested nothing");
@@ -92,15 +93,23 @@ async fn play(args: &Args, mut chance: Rng) {
     if plan.scenes.contains(&Scene::OldLender) {
         settings.nodes = 5;
     }
+    if plan.single {
+        settings.nodes = 1;
+    }
     settings.retention = plan.scenes.contains(&Scene::Retention).then_some(retention::RETENTION);
     settings.memory_limit =
         plan.scenes.contains(&Scene::ShortMemory).then_some(scenes::short_memory::LIMIT);
+    if plan.draws_bounds() {
+        // With other random numbers, so that a run has the same faults without them.
+        let side = &mut Rng::with_seed(!args.seed);
+        settings.draw_bounds(side);
+        say!("bounds: {}", bounds::draw(side));
+    }
     say!("{} {settings:?}", plan.flags());
     if plan.features.contains(&Feature::Tokens) {
         tokens::require();
     }
-    let is_skewed = plan.faults.contains(&Fault::Clock) || plan.scenes.contains(&Scene::ClockSteps);
-    let cluster = Rc::new(Cluster::start(settings, is_skewed, chance).await);
+    let cluster = Rc::new(Cluster::start(settings, plan.sets_clocks(), chance).await);
     if settings.nodes > 3 {
         // The first three have all replicas.
         for shard in 0..8 {
@@ -112,12 +121,13 @@ async fn play(args: &Args, mut chance: Rng) {
         retention::play(&cluster, chance).await;
         cluster.healthy().await;
     }
-    let backlog = Queues::backlog(chance).await;
+    let backlog = Queues::backlog(&plan, chance).await;
     let mut ends = Vec::new();
     for feature in &plan.features {
         ends.push(feature.start(&cluster, &plan, chance).await);
     }
-    let progress = progress::start(&cluster).await;
+    let is_idle = plan.scenes.contains(&Scene::Idle);
+    let progress = if is_idle { JoinSet::new() } else { progress::start(&cluster).await };
     // So a seed picks the same faults, whatever the clients have drawn.
     chance.seed(args.seed);
     for scene in &plan.scenes {
@@ -132,6 +142,7 @@ async fn play(args: &Args, mut chance: Rng) {
     ends.into_iter().for_each(|end| _ = ending.spawn_local(end));
     tokio::join!(backlog.finish(), ending.join_all());
     cluster.healthy().await;
+    clients::check_balances().await;
     scenes::missing_queues(&cluster).await;
 }
 

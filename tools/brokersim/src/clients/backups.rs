@@ -27,7 +27,9 @@ const LOST: &str = "the connection is lost";
 type Saved = BTreeMap<String, Vec<usize>>;
 
 pub(super) async fn start(cluster: Rc<Cluster>, mut chance: Rng) -> impl Future<Output = ()> {
-    outlive_a_leader(&cluster, &mut chance).await;
+    if cluster.single().is_none() {
+        outlive_a_leader(&cluster, &mut chance).await;
+    }
     for queue in QUEUES {
         declare(queue, serde_json::json!({})).await;
     }

@@ -5,6 +5,7 @@ mod backups;
 mod cancelling;
 mod groups;
 mod large;
+mod model;
 mod ordered;
 pub(crate) mod progress;
 pub(crate) mod queues;
@@ -15,7 +16,7 @@ pub(crate) mod tokens;
 mod transfers;
 mod unique;
 
-use crate::cluster::{Cluster, client};
+use crate::cluster::{Cluster, client, items};
 use crate::os::BALANCER;
 use crate::plan::Plan;
 use crate::scenes::Scene;
@@ -42,12 +43,18 @@ pub(crate) enum Feature {
     Large,
     Cancelling,
     Groups,
+    Model,
 }
 
 impl Feature {
     /// Its check counts on idempotency keys.
     pub(crate) fn needs_keys(self) -> bool {
         matches!(self, Self::Ordered | Self::Backups)
+    }
+
+    /// Its check counts on a run of minutes: schedules make up for only so many times, and the longest throttle has an hour.
+    pub(crate) fn needs_short_run(self) -> bool {
+        matches!(self, Self::Schedules | Self::Throttles)
     }
 
     /// Starts its clients. Gives their last check, for when the faults are over.
@@ -71,9 +78,10 @@ impl Feature {
             Self::Groups => Box::pin(groups::start(chance.fork()).await),
             Self::Cancelling => Box::pin(cancelling::start(chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
-            Self::Load => Box::pin(
-                queues::Queues::busy(plan.keeps_keys(), cluster.is_skewed, chance).await.finish(),
-            ),
+            Self::Load => Box::pin(queues::Queues::busy(plan, chance).await.finish()),
+            Self::Model => {
+                Box::pin(model::start(cluster.clone(), plan.keeps_times(), chance.fork()).await)
+            }
             Self::Backups => Box::pin(backups::start(cluster.clone(), chance.fork()).await),
         }
     }
@@ -137,6 +145,17 @@ pub(crate) async fn receive(
 
 pub(crate) fn receipts(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|message| message.receipt.clone()).collect()
+}
+
+/// No queue may miss a message by its own count.
+pub(crate) async fn check_balances() {
+    let get =
+        async |path: &str| until(path, 30, async || done(client(BALANCER).get(path).await)).await;
+    for queue in items(&get("/api/v1/queue?limit=1000").await["queues"]) {
+        let name = queue["name"].as_str().unwrap();
+        let balance = get(&format!("/api/v1/queue/{name}")).await["balance"].take();
+        assert!(balance.is_null() || balance["missing"] == 0, "{name} has the balance {balance}");
+    }
 }
 
 /// Whether a queue holds no message of any kind.

@@ -3,6 +3,8 @@
 use crate::cluster::client;
 use crate::node::HTTP_PORT;
 use crate::os::{self, BALANCER};
+use crate::plan::Plan;
+use crate::scenes::Scene;
 use crate::wait::{self, done, until};
 use brokerlab::check::Breach;
 use brokerlab::client::Wire;
@@ -42,10 +44,17 @@ fn wire(chance: &mut Rng) -> Wire {
 }
 
 impl Queues {
-    async fn declare(names: Vec<String>, profiles: Vec<Profile>, chance: &mut Rng) -> Self {
+    async fn declare(
+        names: Vec<String>,
+        profiles: Vec<Profile>,
+        plan: &Plan,
+        chance: &mut Rng,
+    ) -> Self {
         let (address, run) = (os::address(BALANCER, HTTP_PORT).into(), chance.u32(..).into());
         let load = Load::with(address, run, names, profiles, PUBLISHERS, MESSAGES_EACH);
-        load.check().expect_cluster();
+        if !plan.single {
+            load.check().expect_cluster();
+        }
         for (queue, name) in (0..).zip(&load.queues) {
             let profile = load.profile(queue);
             load.check().hold(queue, profile.rules(DEPTH, Some(0)));
@@ -66,7 +75,7 @@ impl Queues {
     }
 
     /// A few queues of the lab's profiles, under load until the run ends.
-    pub(crate) async fn busy(has_keys: bool, is_skewed: bool, chance: &mut Rng) -> Self {
+    pub(crate) async fn busy(plan: &Plan, chance: &mut Rng) -> Self {
         let mut profiles = chance.choose_multiple(Profile::value_variants().iter().copied(), 3);
         // One that loses messages in no other way, and one whose name passes from shard to shard.
         profiles.push(Profile::Plain);
@@ -76,9 +85,9 @@ impl Queues {
         say!("queues: {profiles:?}");
         let names = profiles.iter().enumerate().map(|(at, profile)| format!("{profile:?}-{at}"));
         let (count, names) = (profiles.len() as u8, names.collect());
-        let mut queues = Self::declare(names, profiles, chance).await;
-        if is_skewed {
-            // Delays and times to live follow the wall clock.
+        let mut queues = Self::declare(names, profiles, plan, chance).await;
+        // The checker's own clock does not count the days of a suspension.
+        if !plan.keeps_times() || plan.scenes.contains(&Scene::Days) {
             queues.load.check().excuse(Breach::Early);
             queues.load.check().excuse(Breach::Expired);
         }
@@ -87,7 +96,7 @@ impl Queues {
             let plan = publisher::Plan {
                 queues: (first..count).collect(),
                 sizes: 32..=size_max,
-                keyed: if has_keys { 70 } else { 0 },
+                keyed: if plan.keeps_keys() { 70 } else { 0 },
                 pause: Duration::from_millis(chance.u64(300..1_500)),
                 ..publisher_plan(index, MESSAGES_EACH, chance)
             };
@@ -103,8 +112,8 @@ impl Queues {
     }
 
     /// A queue whose messages wait for a later [`Queues::consume`], so that they must be read from files.
-    pub(crate) async fn backlog(chance: &mut Rng) -> Self {
-        let queues = Self::declare(vec![BACKLOG.into()], vec![Profile::Plain], chance).await;
+    pub(crate) async fn backlog(plan: &Plan, chance: &mut Rng) -> Self {
+        let queues = Self::declare(vec![BACKLOG.into()], vec![Profile::Plain], plan, chance).await;
         publisher::publisher(queues.load.clone(), publisher_plan(0, 20, chance)).await;
         queues
     }

@@ -17,7 +17,7 @@ const QUEUE: &str = "results";
 type Kept = RefCell<Vec<(u64, usize)>>;
 
 pub(super) async fn start(chance: Rng) -> impl Future<Output = ()> {
-    declare(QUEUE, json!({ "result_retention_ms": 86_400_000 })).await;
+    declare(QUEUE, json!({ "result_retention_ms": 365 * 86_400_000_u64 })).await;
     let kept = Rc::<Kept>::default();
     let worker = spawn_local(work(kept.clone(), chance));
     async move {

@@ -14,7 +14,7 @@ use tokio::task::spawn_local;
 
 const OWN: &str = "tenant.jobs";
 const FOREIGN: &str = "foreign.jobs";
-/// How long a revocation may take to reach a node.
+/// How long a revocation may take to reach a node of a cluster.
 const REVOCATION_MS: u64 = 1_000;
 
 /// The nodes that start from now on want a token, and all clients send it.
@@ -86,7 +86,9 @@ async fn rotate(nodes: usize, revoked: Rc<RefCell<Vec<Value>>>, mut chance: Rng)
         ) {
             wait::millis(250).await;
         }
-        wait::millis(REVOCATION_MS).await;
+        if nodes > 1 {
+            wait::millis(REVOCATION_MS).await;
+        }
         for (machine, token) in (1..=nodes).zip(std::iter::repeat(token.clone())) {
             spawn_local(async move {
                 assert_ne!(publish(machine, &token, OWN).await, Some(201), "a revoked token works");

@@ -254,7 +254,11 @@ fn sleep(span: u64) -> c_int {
 }
 
 fn now(clock: clockid_t) -> u64 {
-    with(|os| os.clock(matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE)))
+    with(|os| match clock {
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => os.clock(true) + os.suspended,
+        libc::CLOCK_BOOTTIME => os.clock(false) + os.suspended,
+        _ => os.clock(false),
+    })
 }
 
 fn nanos(time: &timespec) -> u64 {

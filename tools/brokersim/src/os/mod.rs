@@ -70,6 +70,8 @@ pub(crate) struct Os {
     pub(crate) machines: [Machine; MACHINES],
     pub(crate) net: tcp::Net,
     now: u64,
+    /// For how long all machines have been suspended.
+    suspended: u64,
     chance: Rng,
     /// Of each turn with its time, and of all bytes sent.
     history: DefaultHasher,
@@ -87,6 +89,7 @@ pub(crate) fn start(seed: u64, prepare: fn()) {
         machines: Default::default(),
         net: tcp::Net::new(&mut chance),
         now: 0,
+        suspended: 0,
         history: DefaultHasher::new(),
         timers: BTreeMap::new(),
         timers_set: 0,
@@ -144,6 +147,11 @@ impl Os {
         self.machines[machine].is_off = true;
         self.freeze_threads(machine);
         self.forget_sockets(machine);
+    }
+
+    /// Suspends all machines, also that of the clients. As on Linux, wall clocks and `CLOCK_BOOTTIME` count that time, and timers do not.
+    pub(crate) fn suspend(&mut self, span: Duration) {
+        self.suspended += span.as_nanos() as u64;
     }
 
     fn boot(&mut self, machine: usize) {

@@ -44,6 +44,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         for node in &nodes {
             publish("new work is refused", FIRST, &[], &[429]).await;
             node.crash(chance);
+            cluster.single().inspect(|broker| broker.start());
             let key = node.machine.to_string();
             let headers = [
                 ("job-receipt", job.receipt.as_str()),
@@ -52,7 +53,9 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
                 ("idempotency-key", &key),
             ];
             publish("a job enqueues its next step", NEXT, &headers, &[200, 201]).await;
-            node.start();
+            if cluster.single().is_none() {
+                node.start();
+            }
         }
         let mut ids = BTreeSet::new();
         until("all next steps are delivered", 90, async || {

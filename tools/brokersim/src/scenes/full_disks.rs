@@ -55,7 +55,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             }
         };
         extend(if chance.u8(..3) == 0 { ROUNDS } else { ROUNDS / 10 }).await;
-        if chance.bool() {
+        if cluster.single().is_none() && chance.bool() {
             // The others free the entries that it lacks, so it needs a snapshot, and cannot write the last messages.
             for node in &nodes {
                 leave(node, chance).await;

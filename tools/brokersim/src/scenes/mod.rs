@@ -10,6 +10,7 @@ mod restarts;
 pub(crate) mod retention;
 mod service;
 pub(crate) mod short_memory;
+mod single;
 mod slow;
 pub(crate) mod storm;
 mod waiting_worker;
@@ -68,12 +69,33 @@ pub(crate) enum Scene {
     ShortMemory,
     /// The power fails just after a publish for which a worker waits
     WaitingWorker,
+    /// The disk of a single broker goes from level to level
+    Levels,
+    /// A single broker is suspended or down for days
+    Days,
+    /// A single broker gets no requests for minutes
+    Idle,
 }
 
 impl Scene {
-    /// The manual allows a replica whose clock is far ahead to store a retried publish twice.
+    /// The manual allows a replica whose clock is far ahead to store a retried publish twice. After days, any broker does.
     pub(crate) fn keeps_keys(self) -> bool {
-        self != Self::ClockSteps
+        !matches!(self, Self::ClockSteps | Self::Days)
+    }
+
+    /// One in so many runs of a single broker has it. None if it needs a cluster.
+    pub(crate) fn odds_alone(self) -> Option<u8> {
+        match self {
+            Self::Storm => Some(2),
+            Self::Levels | Self::Days => Some(5),
+            Self::Idle | Self::WaitingWorker | Self::Outage | Self::DueTimes => Some(30),
+            Self::FullDisks | Self::FollowUps | Self::Retention => Some(60),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn suits_cluster(self) -> bool {
+        !matches!(self, Self::Levels | Self::Days | Self::Idle)
     }
 
     /// What it makes no sense without. The others bring their own requests, or check only that the cluster heals.
@@ -82,6 +104,7 @@ impl Scene {
             Self::LostEntries | Self::DamagedFiles => Some(Feature::Load),
             Self::StartingNode => Some(Feature::Tokens),
             Self::DueTimes => Some(Feature::Schedules),
+            Self::Idle => Some(Feature::Model),
             _ => None,
         }
     }
@@ -99,7 +122,9 @@ impl Scene {
             Self::LostEntries => damage::while_down(cluster, backlog, true, chance).await,
             Self::DamagedFiles => damage::while_down(cluster, backlog, false, chance).await,
             Self::BitRot => damage::while_running(cluster, backlog, chance).await,
-            Self::FullDisks if chance.bool() => witness::play(cluster, chance).await,
+            Self::FullDisks if cluster.single().is_none() && chance.bool() => {
+                witness::play(cluster, chance).await
+            }
             Self::FullDisks => full_disks::play(cluster, chance).await,
             Self::FollowUps => follow_ups::play(cluster, chance).await,
             Self::RollingRestart => restarts::rolling(cluster, chance).await,
@@ -122,6 +147,9 @@ impl Scene {
             Self::OldLender => old_lender::play(cluster, chance).await,
             // It would take the backlog too, so it is played before that is published.
             Self::Retention => {}
+            Self::Levels => single::levels(&cluster.nodes[0], chance).await,
+            Self::Days => single::days(&cluster.nodes[0], chance).await,
+            Self::Idle => single::idle(cluster, chance).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }
     }

@@ -47,7 +47,10 @@ pub(crate) async fn play(cluster: &Rc<Cluster>, chance: &mut Rng) {
         }
     };
     let faults = async {
-        let faults = [Fault::Crash, Fault::Stop, Fault::Pause, Fault::Partition, Fault::Drain];
+        let mut faults = vec![Fault::Crash, Fault::Stop, Fault::Pause];
+        if cluster.single().is_none() {
+            faults.extend([Fault::Partition, Fault::Drain]);
+        }
         storm(cluster, &faults, chance).await;
         cluster.healthy().await;
         let is_gone = async || is_empty(QUEUE).await.then_some(()).ok_or_else(String::new);

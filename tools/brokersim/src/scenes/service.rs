@@ -215,9 +215,12 @@ pub(crate) async fn missing_queues(cluster: &Cluster) {
 /// Kills the schedules' leader a few milliseconds after a due time, while it publishes.
 pub(super) async fn due_time(cluster: &Cluster, chance: &mut Rng) {
     let view = cluster.healthy().await;
-    let shard = shard_of(schedules::QUEUE).await;
-    let Some(node) = cluster.numbered(&view["shards"][shard]["owner"]) else { return };
-    if chance.u8(..4) == 0 {
+    let leader = match cluster.single() {
+        None => cluster.numbered(&view["shards"][shard_of(schedules::QUEUE).await]["owner"]),
+        broker => broker,
+    };
+    let Some(node) = leader else { return };
+    if cluster.single().is_none() && chance.u8(..4) == 0 {
         return drain(cluster, node, wait::millis(chance.u64(..2_000))).await;
     }
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;

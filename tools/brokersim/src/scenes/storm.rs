@@ -30,6 +30,19 @@ pub(crate) enum Fault {
     SlowLink,
 }
 
+impl Fault {
+    /// One in so many runs of a single broker has it. None if it needs a cluster.
+    pub(crate) fn odds_alone(self) -> Option<u8> {
+        match self {
+            Self::Crash | Self::Stop => Some(2),
+            Self::FullDisk => Some(4),
+            Self::Pause | Self::HangingDisk | Self::Reset | Self::Clock => Some(8),
+            Self::SlowNode | Self::SlowDisk => Some(8),
+            _ => None,
+        }
+    }
+}
+
 pub(super) async fn storm(cluster: &Rc<Cluster>, faults: &[Fault], chance: &mut Rng) {
     let mut running = JoinSet::new();
     for _ in 0..chance.u8(3..10) {
@@ -56,8 +69,8 @@ fn span(chance: &mut Rng) -> u64 {
 /// It strikes up to `count` nodes for `span` milliseconds.
 async fn strike(cluster: Rc<Cluster>, fault: Fault, count: usize, span: u64, mut chance: Rng) {
     let nodes = cluster.shuffled(&mut chance);
-    let (node, one, other) = (nodes[0], nodes[0].machine, nodes[1].machine);
-    let some = &nodes[..count];
+    let (node, one) = (nodes[0], nodes[0].machine);
+    let some = &nodes[..count.min(nodes.len())];
     let for_span = async |_: Partition| wait::millis(span).await;
     match fault {
         Fault::Stop | Fault::Pause if !node.claim() => {}
@@ -85,7 +98,7 @@ async fn strike(cluster: Rc<Cluster>, fault: Fault, count: usize, span: u64, mut
             node.release();
         }
         Fault::Partition => for_span(cluster.isolate(&nodes[..count.min(nodes.len() / 2)])).await,
-        Fault::BrokenLink => for_span(Partition::new(both_ways(one, other))).await,
+        Fault::BrokenLink => for_span(Partition::new(both_ways(one, nodes[1].machine))).await,
         Fault::OneWay => {
             let cut = [Cut::Packets, Cut::Connections][chance.usize(..2)];
             let (is_outward, others) = (chance.bool(), &nodes[1..=chance.usize(1..nodes.len())]);

@@ -32,8 +32,13 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         fill(&queue, 1).await;
         let purge = async || done(client(BALANCER).command(&queue, "purge").await);
         until("the queue is purged", 30, purge).await;
-        let shard = shard_of(&queue).await;
-        let leader = cluster.numbered(&cluster.healthy().await["shards"][shard]["owner"]).unwrap();
+        let leader = match cluster.single() {
+            Some(broker) => broker,
+            None => {
+                let shard = shard_of(&queue).await;
+                cluster.numbered(&cluster.healthy().await["shards"][shard]["owner"]).unwrap()
+            }
+        };
         let victims = if chance.bool() { vec![leader] } else { cluster.shuffled(chance) };
 
         let name = queue.clone();
