@@ -25,6 +25,6 @@ pub(crate) fn draw(chance: &mut Rng) -> String {
 /// Half are at the lower end. For the others, each order of magnitude is as likely.
 fn small(range: RangeInclusive<u64>, chance: &mut Rng) -> u64 {
     let (least, most) = range.into_inner();
-    let bits = if chance.bool() { 1 } else { chance.u32(1..=most.ilog2()) };
+    let bits = if chance.bool() { chance.u32(1..=2) } else { chance.u32(1..=most.ilog2()) };
     (least + chance.u64(..1 << bits)).min(most)
 }

@@ -1,5 +1,6 @@
 //! One machine with its broker, started and stopped as `plimsoll serve` does it.
 
+use crate::clients::queues::note_return;
 use crate::cluster::client;
 use crate::disk::Disk;
 use crate::os;
@@ -82,6 +83,7 @@ pub(crate) struct State {
     /// Its number in the cluster, once it has had one.
     pub(crate) number: Option<u32>,
     pub(crate) is_running: bool,
+    pub(crate) starts: u32,
     /// The manual says that it may end with an error now. Otherwise that is a violation.
     pub(crate) may_fail: bool,
     pub(crate) stop_delay: Duration,
@@ -138,7 +140,9 @@ impl Node {
             let mut state = self.state();
             assert!(!state.is_running);
             (state.is_running, state.is_stopping, state.stop) = (true, false, stop.clone());
+            state.starts += 1;
         }
+        note_return();
         self.disk.files.process_death();
         os::spawn(self.machine, move || {
             let event_loop = EventLoop::default();

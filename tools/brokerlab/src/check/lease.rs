@@ -4,6 +4,8 @@ use super::{Asked, Breach, Checker, Got};
 
 /// The most that the broker allows from the event of a delivery to its hand-off.
 const HAND_OFF_MS: u64 = 5_000;
+/// The most time that workers get to extend their leases after the broker was away.
+const RECONNECT_MS: u64 = 30_000;
 
 /// A lease runs from some moment between asking and getting: until when for certain, and until when at most.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +75,14 @@ impl Checker {
             lease.surely_ms = lease.surely_ms.min(now_ms + lease_ms);
             lease.perhaps_ms = u64::MAX;
         }
+    }
+
+    /// The broker is back after it was down or frozen, so even leases that were over may run again.
+    pub fn was_away(&mut self) {
+        for lease in self.leases.values_mut() {
+            lease.perhaps_ms = lease.perhaps_ms.max(self.now_ms + RECONNECT_MS);
+        }
+        self.restarted();
     }
 
     /// The broker was killed and started again: it does not know any more when it handed a delivery off, so that its lease

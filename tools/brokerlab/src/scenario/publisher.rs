@@ -171,6 +171,16 @@ impl Publisher {
         }
     }
 
+    /// The same for each line of a batch, which the broker may store in several steps.
+    fn lines(
+        &self,
+        queue: u8,
+        answer: Answer<Vec<Answer<Stored>>>,
+        count: usize,
+    ) -> Vec<Answer<Stored>> {
+        answer.each(count).into_iter().map(|line| self.where_it_is(queue, line)).collect()
+    }
+
     /// Many for one queue in one request.
     async fn many(&mut self, slots: &[u64], queue: u8, messages: &[Publish]) {
         for (slot, message) in slots.iter().zip(messages) {
@@ -179,11 +189,10 @@ impl Publisher {
         let sent = Instant::now();
         let name = self.load.queue(queue).to_owned();
         let answer = self.client.publish_many(&name, messages).await;
-        let answer = self.where_it_is(queue, answer);
         if matches!(answer, Answer::Done(_)) {
             self.load.took().publish.add(sent.elapsed());
         }
-        let lines = answer.each(slots.len());
+        let lines = self.lines(queue, answer, slots.len());
         self.load.ways().add(Way::Publish, &[stored(&lines)]);
         let wait = self.follow_up(slots, queue, messages, &lines).await;
         sleep(wait).await;
@@ -209,14 +218,14 @@ impl Publisher {
         // All lines first: a repetition needs the connection.
         let mut answers = Vec::new();
         for &queue in &queues {
-            answers.push(self.where_it_is(queue, response.of(load.queue(queue)).await));
+            answers.push(response.of(load.queue(queue)).await);
         }
         let took = sent.elapsed();
         let (mut wait, mut counts) = (Duration::ZERO, Vec::new());
         for (queue, answer) in queues.into_iter().zip(answers) {
             let own = all.iter().filter(|(to, _)| *to == queue).map(|(_, one)| one.clone());
             let (slots, messages): (Vec<_>, Vec<_>) = own.unzip();
-            let lines = answer.each(slots.len());
+            let lines = self.lines(queue, answer, slots.len());
             counts.push(stored(&lines));
             wait = wait.max(self.follow_up(&slots, queue, &messages, &lines).await);
         }

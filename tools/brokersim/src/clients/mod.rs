@@ -52,9 +52,9 @@ impl Feature {
         matches!(self, Self::Ordered | Self::Backups)
     }
 
-    /// Its check counts on a run of minutes: schedules make up for only so many times, and the longest throttle has an hour.
+    /// Its check counts on a run of minutes: schedules make up for only so many times, throttles open again, and groups have deadlines.
     pub(crate) fn needs_short_run(self) -> bool {
-        matches!(self, Self::Schedules | Self::Throttles)
+        matches!(self, Self::Schedules | Self::Throttles | Self::Groups)
     }
 
     /// Starts its clients. Gives their last check, for when the faults are over.
@@ -72,7 +72,9 @@ impl Feature {
             Self::Schedules => {
                 Box::pin(schedules::start(plan.scenes.contains(&Scene::ClockSteps)).await)
             }
-            Self::Results => Box::pin(results::start(chance.fork()).await),
+            Self::Results => {
+                Box::pin(results::start(cluster.single().cloned(), chance.fork()).await)
+            }
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
             Self::Large => Box::pin(large::start(chance.fork()).await),
             Self::Groups => Box::pin(groups::start(chance.fork()).await),

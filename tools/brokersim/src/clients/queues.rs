@@ -28,6 +28,18 @@ pub(crate) const BACKLOG: &str = "backlog";
 thread_local! {
     /// The confirmed and the delivered messages of the queues that are finished.
     pub(crate) static TOTALS: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+    /// Those whose broker is a single one.
+    static OF_SINGLE: RefCell<Vec<Arc<Load>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Tells the checkers of a single broker that it goes on after it was down or frozen.
+pub(crate) fn note_return() {
+    OF_SINGLE.with_borrow(|loads| loads.iter().for_each(|load| load.check().was_away()));
+}
+
+pub(super) fn add_to_totals(confirmed: u64, delivered: u64) {
+    let before = TOTALS.get();
+    TOTALS.set((before.0 + confirmed, before.1 + delivered));
 }
 
 /// Queues with their clients.
@@ -52,7 +64,9 @@ impl Queues {
     ) -> Self {
         let (address, run) = (os::address(BALANCER, HTTP_PORT).into(), chance.u32(..).into());
         let load = Load::with(address, run, names, profiles, PUBLISHERS, MESSAGES_EACH);
-        if !plan.single {
+        if plan.single {
+            OF_SINGLE.with_borrow_mut(|loads| loads.push(load.clone()));
+        } else {
             load.check().expect_cluster();
         }
         for (queue, name) in (0..).zip(&load.queues) {
@@ -159,8 +173,8 @@ impl Queues {
         others.into_inner().join_all().await;
         load.check().finish();
         judge(&load);
-        let (seen, (confirmed, delivered)) = (load.standing().0, TOTALS.get());
-        TOTALS.set((confirmed + seen.confirmed, delivered + seen.delivered));
+        let seen = load.standing().0;
+        add_to_totals(seen.confirmed, seen.delivered);
     }
 }
 

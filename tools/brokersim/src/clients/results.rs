@@ -1,7 +1,8 @@
-//! A result that an ack has called kept can be read from then on, through any node.
+//! A result that an ack has called kept can be read from then on, through any node. A single broker writes it a little later.
 
 use super::{declare, number, publish, receive};
 use crate::cluster::client;
+use crate::node::Node;
 use crate::os::BALANCER;
 use crate::wait::{self, done, until};
 use fastrand::Rng;
@@ -12,14 +13,16 @@ use std::rc::Rc;
 use tokio::task::spawn_local;
 
 const QUEUE: &str = "results";
+/// A single broker needs 0.2 s, and some more just after its disk was full.
+const WRITTEN_MS: u64 = 3_000;
 
 /// Ids of messages, with their results.
 type Kept = RefCell<Vec<(u64, usize)>>;
 
-pub(super) async fn start(chance: Rng) -> impl Future<Output = ()> {
+pub(super) async fn start(single: Option<Node>, chance: Rng) -> impl Future<Output = ()> {
     declare(QUEUE, json!({ "result_retention_ms": 365 * 86_400_000_u64 })).await;
     let kept = Rc::<Kept>::default();
-    let worker = spawn_local(work(kept.clone(), chance));
+    let worker = spawn_local(work(single, kept.clone(), chance));
     async move {
         until("a result is kept", 60, async || {
             kept.borrow().first().copied().ok_or_else(String::new)
@@ -42,15 +45,33 @@ async fn read((id, result): (u64, usize)) -> Result<(), String> {
     Ok(())
 }
 
-async fn work(kept: Rc<Kept>, mut chance: Rng) {
+/// Notes a result unless its broker crashes, or lacks space, before it has had time to write it.
+async fn keep_if_written(broker: Node, starts: u32, kept: Rc<Kept>, result: (u64, usize)) {
+    for _ in 0..WRITTEN_MS / 100 {
+        if !broker.is_well() || broker.state().starts != starts {
+            return;
+        }
+        wait::millis(100).await;
+    }
+    kept.borrow_mut().push(result);
+}
+
+async fn work(single: Option<Node>, kept: Rc<Kept>, mut chance: Rng) {
     let (mut client, path) = (client(BALANCER), format!("/api/v1/queue/{QUEUE}/ack"));
     for nth in 0.. {
         publish(&mut client, QUEUE, nth).await;
         for message in receive(&mut client, QUEUE, 4, 2_000).await {
             let ack = json!({ "receipt": message.receipt, "result": number(&message) });
+            let broker = single.clone().map(|broker| (broker.clone(), broker.state().starts));
             let answer = client.call(Method::POST, &path, &ack).await.done();
             if answer.is_ok_and(|of| of["result_kept"] == true) {
-                kept.borrow_mut().push((message.id, number(&message)));
+                let result = (message.id, number(&message));
+                match broker {
+                    Some((broker, starts)) => {
+                        _ = spawn_local(keep_if_written(broker, starts, kept.clone(), result))
+                    }
+                    None => kept.borrow_mut().push(result),
+                }
             }
         }
         let last = kept.borrow().last().copied();

@@ -28,10 +28,13 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
     fill("full:held", HELD).await;
     let mut receipts = Vec::new();
     let ask = Receive { lease: Some(LEASE), ..Receive::now(32) };
-    for _ in 0..HELD.div_ceil(32) {
-        let receive = async || done(client.receive("full:held", &ask).await);
-        receipts
-            .extend(until("a receive works", 30, receive).await.0.into_iter().map(|of| of.receipt));
+    while receipts.len() < HELD {
+        let receive = async || match done(client.receive("full:held", &ask).await)?.0 {
+            messages if messages.is_empty() => Err(format!("{} have come", receipts.len())),
+            messages => Ok(messages),
+        };
+        let messages = until("a receive works", 30, receive).await;
+        receipts.extend(messages.into_iter().map(|message| message.receipt));
     }
     let schedule = json!({ "every_ms": 1_000, "skip_if_unfinished": true, "message": { "payload": "x".repeat(3_000) } });
     for nth in 0..SCHEDULES {

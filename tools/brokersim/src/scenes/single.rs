@@ -2,6 +2,7 @@
 
 use super::storm::hold_full;
 use super::witness::leave;
+use crate::clients::queues::note_return;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::os;
@@ -45,6 +46,8 @@ pub(super) async fn days(node: &Node, chance: &mut Rng) {
         os::with(|os| os.suspend(Duration::from_secs(hours * HOUR)));
         if is_down {
             node.start();
+        } else {
+            note_return();
         }
     }
     wait::millis(chance.u64(..3_000)).await;

@@ -1,6 +1,6 @@
 //! Random faults that overlap. None destroys what was synced, so any number of nodes may be struck.
 
-use crate::clients::progress::WAIT_MAX_MS;
+use crate::clients::{progress::WAIT_MAX_MS, queues::note_return};
 use crate::cluster::{Cluster, Partition, both_ways};
 use crate::node::Node;
 use crate::os::{self, Cut};
@@ -95,6 +95,7 @@ async fn strike(cluster: Rc<Cluster>, fault: Fault, count: usize, span: u64, mut
             os::with(|os| os.machines[one].is_paused = true);
             wait::millis(span).await;
             os::with(|os| os.machines[one].is_paused = false);
+            note_return();
             node.release();
         }
         Fault::Partition => for_span(cluster.isolate(&nodes[..count.min(nodes.len() / 2)])).await,

@@ -1,5 +1,6 @@
 //! What a client knows about the messages of one queue, and what the manual therefore allows.
 
+use crate::clients::queues::add_to_totals;
 use brokerlab::client::{Answer, Message, Publish, Settled, Stored};
 use serde_json::Value;
 
@@ -94,6 +95,7 @@ impl Book {
     pub(super) fn published(&mut self, message: &Publish, sent_ms: u64, answer: Answer<Stored>) {
         let is_refused = answer.refused();
         let id = crate::wait::done(answer).ok().map(|stored| stored.id);
+        add_to_totals(id.is_some().into(), 0);
         let delay_ms = message.delay_ms.unwrap_or(0);
         let expires_ms = match message.ttl_ms.map(|ttl_ms| delay_ms + ttl_ms) {
             None => (u64::MAX, u64::MAX),
@@ -132,6 +134,7 @@ impl Book {
         if let Some((_, fault)) = faults.iter().find(|(is_broken, _)| *is_broken) {
             panic!("{} delivers message {} {fault}: {entry:?}", self.queue, message.id);
         }
+        add_to_totals(0, 1);
         (entry.id, entry.receipt) = (Some(message.id), Some(message.receipt));
         entry.leased_ms = asked_ms + lease_ms - SLACK_MS;
     }

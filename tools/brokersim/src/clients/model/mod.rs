@@ -26,6 +26,8 @@ enum Operation {
     Publish,
     PublishToWaiting,
     Receive,
+    /// Receives and acknowledges until nothing comes.
+    Drain,
     Settle(&'static str),
     Cancel,
     Purge,
@@ -35,10 +37,11 @@ enum Operation {
 }
 
 /// Each with the odds, one in so many, that a phase has it. Phases without receives leave backlogs.
-const OPERATIONS: [(Operation, u8); 11] = [
+const OPERATIONS: [(Operation, u8); 12] = [
     (Operation::Publish, 2),
     (Operation::PublishToWaiting, 3),
     (Operation::Receive, 3),
+    (Operation::Drain, 8),
     (Operation::Settle("ack"), 2),
     (Operation::Settle("nack"), 4),
     (Operation::Settle("reject"), 4),
@@ -77,7 +80,9 @@ pub(super) async fn start(
     mut chance: Rng,
 ) -> impl Future<Output = ()> {
     let (is_ending, mut users) = (Rc::new(Cell::new(false)), JoinSet::new());
-    for nth in 0..chance.u8(1..=3) {
+    // A request costs a cluster several times as much.
+    let most = if cluster.single().is_some() { 8 } else { 2 };
+    for nth in 0..chance.u8(1..=most) {
         let queue = format!("model-{nth}");
         let mut has = || chance.u8(..3) == 0;
         let settings = json!({
@@ -133,6 +138,7 @@ impl User {
                 None | Some(Operation::Publish) => self.publish().await,
                 Some(Operation::PublishToWaiting) => self.publish_to_waiting().await,
                 Some(Operation::Receive) => self.receive().await,
+                Some(Operation::Drain) => self.drain().await,
                 Some(Operation::Settle(verb)) => {
                     let count = self.chance.usize(1..8);
                     self.settle(verb, count).await;
@@ -235,6 +241,16 @@ impl User {
         }
     }
 
+    async fn drain(&mut self) {
+        loop {
+            self.receive().await;
+            if self.book.entries.iter().all(|entry| entry.receipt.is_none()) {
+                return;
+            }
+            self.settle("ack", 32).await;
+        }
+    }
+
     /// Users cancel what they have just published more often than anything else.
     async fn cancel_any(&mut self) {
         let entries = self.book.entries.iter().enumerate();
@@ -331,19 +347,10 @@ impl User {
                 self.cancel(number).await;
             }
         }
-        let ask = Receive { lease: Some(Duration::from_secs(10)), ..Receive::now(32) };
         until("all confirmed messages are delivered", 90, async || {
             self.pause(false).await;
             self.redrive().await;
-            loop {
-                self.settle("ack", usize::from(u8::MAX)).await;
-                let asked_ms = now_ms();
-                let answer = self.worker.receive(&self.book.queue, &ask).await;
-                self.received(answer, &ask, asked_ms);
-                if self.book.entries.iter().all(|entry| entry.receipt.is_none()) {
-                    break;
-                }
-            }
+            self.drain().await;
             self.show().await;
             match self.book.owed() {
                 owed if owed.is_empty() => Ok(()),
