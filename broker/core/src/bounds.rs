@@ -123,11 +123,11 @@ bounds! {
     /// The most waiting messages that are deferred at once.
     deferred_messages: usize = 10_000, least 1;
 
-    // The shard log.
+    // The shard log. With smaller sizes it would get no message, which `shard_log` can say too.
     /// The largest message that a shard's log takes. Its entry must fit into the smallest file.
-    shared_message_bytes: u64 = 32 << 10, least 1;
+    shared_message_bytes: u64 = 32 << 10, least 1_024;
     /// A publish of so many bytes is worth a sync of its own.
-    bulk_bytes: u64 = 64 << 10, least 1;
+    bulk_bytes: u64 = 64 << 10, least 1_024;
     /// With so many ready messages, a new one does not get its lease soon.
     backlog_messages: u64 = 1_000, least 1;
     /// Queues share a log if so many publishes of a window, and a quarter of all, meet one to another queue.

@@ -64,8 +64,14 @@ impl Settings {
         self.snapshot_bytes = [1, 256, 2 << 10, 64 << 10][chance.usize(..4)];
         // A cluster has no shard log, and its scenes need queues with different leaders.
         if self.nodes == 1 {
-            let modes = [ShardLog::Auto, ShardLog::Auto, ShardLog::Always, ShardLog::Never];
-            self.shard_log = modes[chance.usize(..4)];
+            let modes = [
+                ShardLog::Auto,
+                ShardLog::Auto,
+                ShardLog::Always,
+                ShardLog::Always,
+                ShardLog::Never,
+            ];
+            self.shard_log = modes[chance.usize(..modes.len())];
             self.shards_used = [1, 2, 8][chance.usize(..3)];
         }
     }

@@ -86,11 +86,12 @@ impl Plan {
     /// Few features, so that a run is short.
     fn draw_for_single(chance: &mut Rng) -> (Vec<Scene>, Vec<Feature>, Vec<Fault>) {
         let scenes = subset(chance, |scene: Scene| scene.odds_alone().unwrap_or(0));
-        let features = subset(chance, |feature| match feature {
+        let mut features = subset(chance, |feature| match feature {
             Feature::Model => 2,
-            Feature::Load => 6,
-            _ => 12,
+            Feature::Load => 4,
+            _ => 10,
         });
+        features.extend(chance.bool().then_some(Feature::Model));
         (scenes, features, subset(chance, |fault: Fault| fault.odds_alone().unwrap_or(0)))
     }
 
@@ -148,9 +149,10 @@ impl Plan {
         !self.sets_clocks() || self.single && never_reboots
     }
 
-    /// The seeds that are stored for small runs of clusters need the defaults.
+    /// The seeds that are stored for small runs of clusters need the defaults. So do the 45,000 jobs that fill the memory.
     pub(crate) fn draws_bounds(&self) -> bool {
-        !self.default_bounds && (self.single || !self.small)
+        let is_small_cluster = self.small && !self.single;
+        !self.default_bounds && !is_small_cluster && !self.scenes.contains(&Scene::ShortMemory)
     }
 
     /// Whether the named scenes and faults suit the number of brokers.

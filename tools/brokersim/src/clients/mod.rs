@@ -52,9 +52,10 @@ impl Feature {
         matches!(self, Self::Ordered | Self::Backups)
     }
 
-    /// Its check counts on a run of minutes: schedules make up for only so many times, throttles open again, and groups have deadlines.
+    /// Its check counts on a run of minutes: schedules make up for only so many times, throttles open again, groups have deadlines,
+    /// and the broker lab's clock does not count a suspension.
     pub(crate) fn needs_short_run(self) -> bool {
-        matches!(self, Self::Schedules | Self::Throttles | Self::Groups)
+        matches!(self, Self::Schedules | Self::Throttles | Self::Groups | Self::Load)
     }
 
     /// Starts its clients. Gives their last check, for when the faults are over.

@@ -4,7 +4,6 @@ use crate::cluster::client;
 use crate::node::HTTP_PORT;
 use crate::os::{self, BALANCER};
 use crate::plan::Plan;
-use crate::scenes::Scene;
 use crate::wait::{self, done, until};
 use brokerlab::check::Breach;
 use brokerlab::client::Wire;
@@ -100,8 +99,7 @@ impl Queues {
         let names = profiles.iter().enumerate().map(|(at, profile)| format!("{profile:?}-{at}"));
         let (count, names) = (profiles.len() as u8, names.collect());
         let mut queues = Self::declare(names, profiles, plan, chance).await;
-        // The checker's own clock does not count the days of a suspension.
-        if !plan.keeps_times() || plan.scenes.contains(&Scene::Days) {
+        if !plan.keeps_times() {
             queues.load.check().excuse(Breach::Early);
             queues.load.check().excuse(Breach::Expired);
         }

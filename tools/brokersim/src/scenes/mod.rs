@@ -69,6 +69,8 @@ pub(crate) enum Scene {
     ShortMemory,
     /// The power fails just after a publish for which a worker waits
     WaitingWorker,
+    /// A single broker restarts again and again
+    Restarts,
     /// The disk of a single broker goes from level to level
     Levels,
     /// A single broker is suspended or down for days
@@ -86,7 +88,7 @@ impl Scene {
     /// One in so many runs of a single broker has it. None if it needs a cluster.
     pub(crate) fn odds_alone(self) -> Option<u8> {
         match self {
-            Self::Storm => Some(2),
+            Self::Storm | Self::Restarts => Some(3),
             Self::Levels | Self::Days => Some(5),
             Self::Idle | Self::WaitingWorker | Self::Outage | Self::DueTimes => Some(30),
             Self::FullDisks | Self::FollowUps | Self::Retention => Some(60),
@@ -95,7 +97,7 @@ impl Scene {
     }
 
     pub(crate) fn suits_cluster(self) -> bool {
-        !matches!(self, Self::Levels | Self::Days | Self::Idle)
+        !matches!(self, Self::Restarts | Self::Levels | Self::Days | Self::Idle)
     }
 
     /// What it makes no sense without. The others bring their own requests, or check only that the cluster heals.
@@ -147,6 +149,7 @@ impl Scene {
             Self::OldLender => old_lender::play(cluster, chance).await,
             // It would take the backlog too, so it is played before that is published.
             Self::Retention => {}
+            Self::Restarts => single::restarts(&cluster.nodes[0], chance).await,
             Self::Levels => single::levels(&cluster.nodes[0], chance).await,
             Self::Days => single::days(&cluster.nodes[0], chance).await,
             Self::Idle => single::idle(cluster, chance).await,

@@ -15,6 +15,15 @@ const LEVELS: [(&str, u64); 4] =
     [("soft", 20 << 20), ("hard", 8 << 20), ("reserve", 2 << 20), ("reserve", 0)];
 const HOUR: u64 = 3_600;
 
+/// The broker is stopped, killed or loses power again and again, and is back at once.
+pub(super) async fn restarts(node: &Node, chance: &mut Rng) {
+    for _ in 0..chance.u8(3..12) {
+        wait::millis(chance.u64(..2_000)).await;
+        leave(node, chance).await;
+        node.start();
+    }
+}
+
 /// The disk goes from level to level, and the broker restarts at some.
 pub(super) async fn levels(node: &Node, chance: &mut Rng) {
     for _ in 0..chance.u8(1..=3) {

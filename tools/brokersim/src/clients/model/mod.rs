@@ -26,8 +26,6 @@ enum Operation {
     Publish,
     PublishToWaiting,
     Receive,
-    /// Receives and acknowledges until nothing comes.
-    Drain,
     Settle(&'static str),
     Cancel,
     Purge,
@@ -37,22 +35,21 @@ enum Operation {
 }
 
 /// Each with the odds, one in so many, that a phase has it. Phases without receives leave backlogs.
-const OPERATIONS: [(Operation, u8); 12] = [
-    (Operation::Publish, 2),
+const OPERATIONS: [(Operation, u8); 11] = [
+    (Operation::Publish, 1),
     (Operation::PublishToWaiting, 3),
     (Operation::Receive, 3),
-    (Operation::Drain, 8),
     (Operation::Settle("ack"), 2),
     (Operation::Settle("nack"), 4),
     (Operation::Settle("reject"), 4),
-    (Operation::Cancel, 3),
+    (Operation::Cancel, 2),
     (Operation::Purge, 20),
     (Operation::Redrive, 8),
     (Operation::Pause, 15),
     (Operation::Show, 4),
 ];
 
-/// What the messages of a queue may have. Each has a log of its own, so with all of them no log would get a backlog.
+/// What a queue is used with. Each kind of message has its own log, so with all kinds no log would get a backlog.
 #[derive(Debug)]
 struct Variety {
     priorities: bool,
@@ -60,6 +57,7 @@ struct Variety {
     fairness_keys: bool,
     times_to_live: bool,
     len_max: usize,
+    receive_max: usize,
 }
 
 struct User {
@@ -81,8 +79,8 @@ pub(super) async fn start(
 ) -> impl Future<Output = ()> {
     let (is_ending, mut users) = (Rc::new(Cell::new(false)), JoinSet::new());
     // A request costs a cluster several times as much.
-    let most = if cluster.single().is_some() { 8 } else { 2 };
-    for nth in 0..chance.u8(1..=most) {
+    let queues = if cluster.single().is_some() { 2..16 } else { 1..4 };
+    for nth in 0..chance.u8(queues) {
         let queue = format!("model-{nth}");
         let mut has = || chance.u8(..3) == 0;
         let settings = json!({
@@ -98,6 +96,7 @@ pub(super) async fn start(
             fairness_keys: has(),
             times_to_live: has(),
             len_max: if has() { 8_000 } else { 100 },
+            receive_max: if has() { 8 } else { 2 },
         };
         say!("{queue}: {variety:?} {settings}");
         declare(&queue, settings).await;
@@ -121,33 +120,48 @@ pub(super) async fn start(
 impl User {
     async fn run(mut self, is_ending: Rc<Cell<bool>>) {
         while !is_ending.get() {
-            if !self.cluster.is_idle.get() {
-                self.phase().await;
+            self.phase().await;
+            self.rest().await;
+            // A loss shows only when a backlog is read to its end.
+            if self.chance.u8(..3) > 0 {
+                self.drain().await;
             }
-            let rest_max = [100, 500, 3_000][self.chance.usize(..3)];
-            wait::millis(self.chance.u64(..rest_max)).await;
         }
         self.finish().await;
     }
 
+    /// Meanwhile the broker restarts, moves messages and frees files.
+    async fn rest(&mut self) {
+        wait::millis(self.chance.u64(..2_500)).await;
+        while self.cluster.is_idle.get() {
+            wait::millis(2_000).await;
+        }
+    }
+
     async fn phase(&mut self) {
         let chosen = OPERATIONS.iter().filter(|(_, odds)| self.chance.u8(..*odds) == 0);
-        let chosen = Vec::from_iter(chosen.map(|(operation, _)| *operation));
-        for _ in 0..self.chance.u8(1..10) {
-            match self.chance.choice(&chosen) {
-                None | Some(Operation::Publish) => self.publish().await,
-                Some(Operation::PublishToWaiting) => self.publish_to_waiting().await,
-                Some(Operation::Receive) => self.receive().await,
-                Some(Operation::Drain) => self.drain().await,
-                Some(Operation::Settle(verb)) => {
+        let mut steps = Vec::new();
+        for (operation, _) in Vec::from_iter(chosen) {
+            steps.extend(std::iter::repeat_n(*operation, self.chance.usize(1..=3)));
+        }
+        // The table has the order of a message's life, in which each step finds something to do.
+        if self.chance.bool() {
+            self.chance.shuffle(&mut steps);
+        }
+        for step in steps {
+            match step {
+                Operation::Publish => self.publish().await,
+                Operation::PublishToWaiting => self.publish_to_waiting().await,
+                Operation::Receive => _ = self.receive().await,
+                Operation::Settle(verb) => {
                     let count = self.chance.usize(1..8);
                     self.settle(verb, count).await;
                 }
-                Some(Operation::Cancel) => self.cancel_any().await,
-                Some(Operation::Purge) => self.purge().await,
-                Some(Operation::Redrive) => self.redrive().await,
-                Some(Operation::Pause) => self.pause(self.book.paused == Known::No).await,
-                Some(Operation::Show) => self.show().await,
+                Operation::Cancel => self.cancel_any().await,
+                Operation::Purge => self.purge().await,
+                Operation::Redrive => self.redrive().await,
+                Operation::Pause => self.pause(self.book.paused == Known::No).await,
+                Operation::Show => self.show().await,
             }
             wait::millis(self.chance.u64(..20)).await;
         }
@@ -189,14 +203,17 @@ impl User {
         Receive {
             wait: Duration::from_millis([0, 300][self.chance.usize(..2)]),
             lease: Some(Duration::from_millis(self.chance.u64(200..3_000))),
-            ..Receive::now([1, 2, 8][self.chance.usize(..3)])
+            ..Receive::now(self.chance.usize(1..=self.variety.receive_max))
         }
     }
 
-    async fn receive(&mut self) {
+    /// Says whether it got a response.
+    async fn receive(&mut self) -> bool {
         let (ask, asked_ms) = (self.ask(), now_ms());
         let answer = self.worker.receive(&self.book.queue, &ask).await;
+        let is_answered = matches!(answer, Answer::Done(_));
         self.received(answer, &ask, asked_ms);
+        is_answered
     }
 
     async fn publish_to_waiting(&mut self) {
@@ -241,9 +258,12 @@ impl User {
         }
     }
 
+    /// Receives and acknowledges until nothing comes.
     async fn drain(&mut self) {
         loop {
-            self.receive().await;
+            while !self.receive().await {
+                wait::millis(250).await;
+            }
             if self.book.entries.iter().all(|entry| entry.receipt.is_none()) {
                 return;
             }
