@@ -45,7 +45,8 @@ for seed in "${seeds[@]}"; do
 done
 
 sample "$LABS/brokersim" runs --runs 2 --seed "$SEED"
-sample "$LABS/brokersim" mutants failover_forgets_windows
+sample "$LABS/brokersim" runs --single --runs 10 --seed "$SEED"
+sample "$LABS/brokersim" mutants failover_forgets_windows read_skips_ahead
 
 # Kills by the clock would be more on a slow machine. So this has only the one at its end, and B11 has three.
 PLIMSOLL_BIN=$PROGRAM sample "$LABS/brokerlab" million --messages 3000 --publishers 4 --consumers 4 --depth 300 --lines 32 --kill-every 0

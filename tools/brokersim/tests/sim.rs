@@ -29,6 +29,33 @@ fn a_seed_is_one_run() {
 }
 
 #[test]
+fn a_seed_is_one_run_of_a_single_broker() {
+    for scene in ["restarts", "levels", "days", "idle"] {
+        let arguments = ["run", "1", "--single", "--scene", scene];
+        let Some((code, first)) = brokersim("a_seed_is_one_run_of", &arguments) else { return };
+        assert_eq!(code, Some(0), "{first}");
+        assert_eq!(first, brokersim("", &arguments).unwrap().1);
+    }
+}
+
+#[test]
+fn a_run_prints_its_bounds_unless_it_has_the_defaults() {
+    let Some((_, drawn)) = brokersim("a_run_prints", &["run", "1", "--single"]) else { return };
+    let (_, plain) = brokersim("", &["run", "1", "--single", "--default-bounds"]).unwrap();
+    assert!(drawn.contains("bounds: ") && !plain.contains("bounds: "), "{drawn}{plain}");
+}
+
+#[test]
+fn a_plan_must_suit_the_number_of_brokers() {
+    for flags in ["--single --scene handovers", "--single --faults partition", "--scene days"] {
+        let line = format!("run 1 {flags}");
+        let arguments = Vec::from_iter(line.split(' '));
+        let Some((code, _)) = brokersim("a_plan_must_suit", &arguments) else { return };
+        assert_eq!(code, Some(2), "{flags}");
+    }
+}
+
+#[test]
 fn a_violation_is_told_with_its_faults() {
     let arguments = ["run", "1", "--scene", "handovers", "--mutant", "not_found_writes"];
     let Some((code, said)) = brokersim("a_violation_is_told", &arguments) else { return };
@@ -53,6 +80,7 @@ fn a_replica_that_fills_just_after_a_deletion_keeps_its_reserve() {
         "full-disks",
         "--features",
         "throttles,results,tokens,backups",
+        "--default-bounds",
     ];
     let Some((code, said)) = brokersim("a_replica_that_fills", &arguments) else { return };
     assert_eq!(code, Some(0), "{said}");
