@@ -30,7 +30,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("returning_shard_counts_twice", "handovers", Seed(5)),
     ("no_gather", "handovers", Seed(1)),
     ("handover_goes_on", "storm,handovers --faults crash,drain", Seed(1)),
-    ("mode_without_barrier", "handovers", Seed(2)),
+    ("mode_without_barrier", "handovers", Seed(1)),
     ("successor_frees_pinned", "outage --features backups --faults crash", Seed(1)),
     ("not_found_writes", "stale-names", Seed(1)),
     ("schedule_mark_ignored", "due-times", Seed(2)),
@@ -53,7 +53,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
         Check("the_shortest_window_decides_when_a_history_is_stale"),
     ),
     ("RepairedCopyVotesAtOnce", "lost-entries", Check("clusterlab mutants")),
-    ("deletion_not_fenced", "handovers", Seed(1)),
+    ("deletion_not_fenced", "handovers", Seed(2)),
     ("gather_skips_silent", "storm --features throttles --faults partition,pause,crash", Seed(4)),
     ("forwarded_is_final", "forwarding", Seed(7)),
     ("silent_node_served", "forwarding", Seed(4)),
@@ -72,7 +72,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("unwritten_result_kept", "full-disks --features results", Seed(3)),
     ("no_leader_check", "old-lender", Seed(3)),
     ("staged_delivery_at_once", "waiting-worker", Seed(4)),
-    ("read_skips_ahead", "restarts --single --features model", Seed(1)),
+    ("read_skips_ahead", "restarts --single --features model", Seed(11)),
 ];
 
 static OF_CLUSTER: OnceLock<Fault> = OnceLock::new();
