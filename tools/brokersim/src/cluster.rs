@@ -116,7 +116,7 @@ impl Cluster {
             Ok(view)
         });
         let view = view.await;
-        say!("the cluster is healthy");
+        say!("the {} is healthy", if self.single().is_some() { "broker" } else { "cluster" });
         view
     }
 

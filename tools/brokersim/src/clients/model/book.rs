@@ -27,9 +27,8 @@ pub(super) struct Entry {
     /// It was refused, acknowledged, cancelled or purged.
     pub(super) gone: Known,
     pub(super) dead: Known,
-    /// It is not delivered before this time.
-    pub(super) due_ms: u64,
-    pub(super) is_delayed: bool,
+    /// Its delay ends between these two times. Days may pass between a publish and its response.
+    pub(super) due_ms: (u64, u64),
     /// Its time to live ends between these two times.
     expires_ms: (u64, u64),
     /// The receipt of its last delivery, until that is settled.
@@ -97,6 +96,11 @@ impl Book {
         let id = crate::wait::done(answer).ok().map(|stored| stored.id);
         add_to_totals(id.is_some().into(), 0);
         let delay_ms = message.delay_ms.unwrap_or(0);
+        let due_ms = match delay_ms {
+            0 => (0, 0),
+            _ if self.keeps_times => (sent_ms + delay_ms - SLACK_MS, now_ms() + delay_ms),
+            _ => (0, u64::MAX),
+        };
         let expires_ms = match message.ttl_ms.map(|ttl_ms| delay_ms + ttl_ms) {
             None => (u64::MAX, u64::MAX),
             Some(life_ms) if self.keeps_times && id.is_some() => {
@@ -108,8 +112,7 @@ impl Book {
             id,
             gone: if is_refused { Known::Yes } else { Known::No },
             dead: Known::No,
-            due_ms: if self.keeps_times { sent_ms + delay_ms - SLACK_MS } else { 0 },
-            is_delayed: delay_ms > 0,
+            due_ms,
             expires_ms,
             receipt: None,
             leased_ms: 0,
@@ -127,7 +130,7 @@ impl Book {
             (entry.gone == Known::Yes, "after it has left"),
             (entry.dead == Known::Yes, "while it is dead"),
             (entry.is_leased(), "while it is in flight"),
-            (now_ms() < entry.due_ms, "before its delay is over"),
+            (now_ms() < entry.due_ms.0, "before its delay is over"),
             (asked_ms > entry.expires_ms.1, "after its time to live"),
             (self.paused == Known::Yes, "while its queue is paused"),
         ];

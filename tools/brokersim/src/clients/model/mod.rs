@@ -362,8 +362,7 @@ impl User {
         // Some delays outlast the run. A cancelling shows that such a message is still there.
         for number in 0..self.book.entries.len() {
             let entry = &self.book.entries[number];
-            let is_far = !self.book.keeps_times || entry.due_ms > now_ms() + 3_000;
-            if entry.is_owed() && entry.is_delayed && is_far {
+            if entry.is_owed() && entry.due_ms.1 > now_ms() + 3_000 {
                 self.cancel(number).await;
             }
         }
