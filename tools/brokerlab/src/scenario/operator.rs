@@ -57,6 +57,10 @@ impl Operator {
                 Answer::NotDone(_) | Answer::Unknown(_) => None,
                 // Deleted by an earlier try.
                 Answer::Wrong(404, _) if cut => return (None, cut),
+                // A new queue needs its share of the memory.
+                Answer::Limited(refusal) if method == Method::PUT && refusal.reason == "memory" => {
+                    None
+                }
                 Answer::Wrong(status, body) => Some(format!("{status}: {body}")),
                 Answer::Limited(refusal) => Some(format!("{refusal:?} (Q3)")),
             };
