@@ -157,7 +157,7 @@ pub(crate) async fn check_balances() {
     for queue in items(&get("/api/v1/queue?limit=1000").await["queues"]) {
         let name = queue["name"].as_str().unwrap();
         let balance = get(&format!("/api/v1/queue/{name}")).await["balance"].take();
-        assert!(balance.is_null() || balance["missing"] == 0, "{name} has the balance {balance}");
+        assert!(balance["missing"] == 0, "{name} has the balance {balance}");
     }
 }
 
