@@ -61,9 +61,9 @@ impl Settings {
     /// Draws the bounds that are options of the broker.
     pub(crate) fn draw_bounds(&mut self, chance: &mut Rng) {
         self.segment_size = [64 << 10, 128 << 10, 256 << 10][chance.usize(..3)];
-        self.snapshot_bytes = [1, 256, 2 << 10, 64 << 10][chance.usize(..4)];
-        // A cluster has no shard log, and its scenes need queues with different leaders.
+        // A cluster has no shard log, its scenes need queues with different leaders, and more snapshots would make it slow.
         if self.nodes == 1 {
+            self.snapshot_bytes = [1, 256, 2 << 10, 64 << 10][chance.usize(..4)];
             let modes = [
                 ShardLog::Auto,
                 ShardLog::Auto,
