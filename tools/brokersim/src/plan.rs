@@ -61,6 +61,7 @@ impl Plan {
             Scene::Storm => 2,
             Scene::Outage => 6,
             Scene::OldLender | Scene::Retention => 100,
+            Scene::MissingMessage => 0,
             scene if ON_THE_SIDE.contains(&scene) || !scene.suits_cluster() => 0,
             _ => 20,
         });
@@ -98,7 +99,9 @@ impl Plan {
     /// All is drawn in any case, so a run stays the same when its plan is given.
     pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
         let draw = if self.single { Self::draw_for_single } else { Self::draw_for_cluster };
-        let (scenes, features, faults) = draw(chance);
+        let (mut scenes, features, faults) = draw(chance);
+        let mut side = Rng::with_seed(chance.get_seed() ^ 0x0d);
+        scenes.extend((side.u8(..20) == 0).then_some(Scene::MissingMessage));
         if self.scenes.is_empty() {
             self.scenes = scenes;
             // After other faults, leaders still move for a while, and nodes are on probation.

@@ -150,14 +150,17 @@ pub(crate) fn receipts(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|message| message.receipt.clone()).collect()
 }
 
-/// No queue may miss a message by its own count.
+/// No queue may miss a message by its own count. No run repairs a log by hand, so a gap would hide a loss too.
 pub(crate) async fn check_balances() {
     let get =
         async |path: &str| until(path, 30, async || done(client(BALANCER).get(path).await)).await;
     for queue in items(&get("/api/v1/queue?limit=1000").await["queues"]) {
         let name = queue["name"].as_str().unwrap();
         let balance = get(&format!("/api/v1/queue/{name}")).await["balance"].take();
-        assert!(balance["missing"] == 0, "{name} has the balance {balance}");
+        assert!(
+            balance["missing"] == 0 && balance["gaps"] == 0,
+            "{name} has the balance {balance}"
+        );
     }
 }
 

@@ -5,6 +5,7 @@ mod follow_ups;
 mod forwarding;
 mod full_disks;
 mod identity;
+mod missing;
 mod old_lender;
 mod restarts;
 pub(crate) mod retention;
@@ -69,6 +70,8 @@ pub(crate) enum Scene {
     ShortMemory,
     /// The power fails just after a publish for which a worker waits
     WaitingWorker,
+    /// A queue passes a message by mistake, and the operator has it delivered again
+    MissingMessage,
     /// A single broker restarts again and again
     Restarts,
     /// The disk of a single broker goes from level to level
@@ -92,6 +95,8 @@ impl Scene {
             Self::Levels | Self::Days => Some(5),
             Self::Idle | Self::WaitingWorker | Self::Outage | Self::DueTimes => Some(30),
             Self::FullDisks | Self::FollowUps | Self::Retention => Some(60),
+            // It is drawn on the side.
+            Self::MissingMessage => Some(0),
             _ => None,
         }
     }
@@ -134,6 +139,7 @@ impl Scene {
             Self::ActiveConsumer => amqp::order::play(cluster, chance).await,
             Self::ShortMemory => short_memory::play(cluster, chance).await,
             Self::WaitingWorker => waiting_worker::play(cluster, chance).await,
+            Self::MissingMessage => missing::play(cluster, chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,

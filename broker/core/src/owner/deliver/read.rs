@@ -48,7 +48,15 @@ impl Deliveries {
             read.pass_gaps(&mut state);
             shard.touched.insert(read.queue);
         }
-        let ReadDone { queue, what, found, lost, error, .. } = read;
+        let ReadDone { queue, what, mut found, lost, error, .. } = read;
+        if planted!("passes_marked_message")
+            && let Some(mut state) = shard.state.queue_mut(queue)
+        {
+            let is_marked =
+                |loaded: &mut Loaded| loaded.message.content.payload == "passed by mistake";
+            found.extract_if(.., is_marked).for_each(|loaded| state.pass(loaded.place));
+            shard.touched.insert(queue);
+        }
         note_read(shard, queue, error);
         let (Some(runtime), Some(own)) =
             (shard.queues.get_mut(&queue), self.queues.get_mut(&queue))
