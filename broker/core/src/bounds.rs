@@ -70,6 +70,8 @@ bounds! {
     publish_bytes: u64 = 1 << 20, least 1;
     /// The most messages of one such append.
     publish_messages: usize = 256, least 1;
+    /// The most messages of one event of a purge or a redrive.
+    event_messages: usize = 1_000, least 1;
     /// The most messages that one event drops from a full queue.
     drops_an_event: usize = 1_000, least 1;
     /// The most members of groups that are cancelled in one turn.
@@ -102,6 +104,8 @@ bounds! {
     survey_queues: usize = 128, least 1;
     /// How far a band is looked through for keys. A longer backlog goes through the scheduler.
     keys_seen: usize = 5_000, least 1;
+    /// The most bytes that one look at a band reads.
+    look_bytes: usize = 16 << 20, least 1;
     /// The records of a scheduler's first look. Looks grow while few of their messages can go.
     look_min: usize = 512, least 1;
     /// The records of its largest look.
@@ -116,6 +120,8 @@ bounds! {
     move_bands: usize = 256, least 1;
     /// The bytes of one of its steps. Smaller writes would cost more requests, and have zeros written ahead of them.
     move_step_bytes: u64 = 256 << 10, least 1;
+    /// The most logs of a shard that are truncated at once.
+    truncations: usize = 4, least 1;
     /// The most logs whose stuck messages are counted in one turn.
     relocated_logs: usize = 16, least 1;
     /// A relocation must free so many times what it copies.
@@ -138,6 +144,8 @@ bounds! {
     snapshot_times: u64 = 4, least 1;
     /// Files since the last snapshot that call for another, so that small disks get their files back.
     snapshot_files: usize = 4, least 2;
+    /// The bytes of one part of a snapshot. Small parts leave little unused at the end of a reserved file.
+    snapshot_part_bytes: usize = 4 << 10, least 1;
     /// Smaller snapshots are encoded within milliseconds, and so by the shard's task.
     large_snapshot_bytes: u64 = 256 << 10, least 1;
     /// Idempotency keys are saved after so many bytes of messages.
@@ -146,6 +154,8 @@ bounds! {
     // Times.
     /// How long a message stays in the shard's log at most.
     unmoved_ms: u64 = 5 * 60 * 1_000, least 1;
+    /// How often the ends of the logs that have grown are noted. So an older copy of a log is known for what it is, also after a crash.
+    note_ends_ms: u64 = 60_000, least 1_000;
     /// How long a broker that is stopping begins new rounds of moving.
     stop_moving_ms: u64 = 3_000, least 1;
     /// How long a log without a message must be quiet before its last file is freed. Its idempotency keys have usually ended by then.

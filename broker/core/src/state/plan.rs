@@ -3,6 +3,7 @@
 use super::queue::{BandState, Queue, places};
 use super::tracked::{State, Tracked};
 use crate::api::{Band, QueueId, Turn};
+use crate::bounds;
 use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place};
 use plimsoll::Offset;
 
@@ -50,9 +51,6 @@ impl Next {
         }
     }
 }
-
-/// The most deliveries of one event that a purge writes.
-const PURGE_ITEMS: usize = 1_000;
 
 impl Queue {
     /// What is delivered next, whether or not it is paused.
@@ -194,7 +192,7 @@ impl Queue {
             self.tracked.get(place).is_some_and(|tracked| tracked.state == State::Late)
         });
         let late: Vec<_> = late.filter_map(|place| self.last_delivery(*place)).collect();
-        let given_back = late.chunks(PURGE_ITEMS);
+        let given_back = late.chunks(bounds::event_messages());
         let mut events: Vec<_> = given_back
             .map(|items| Event::Ended {
                 queue,

@@ -3,11 +3,9 @@
 use super::queue::Queue;
 use super::tracked::{State, Tracked};
 use crate::api::{QueueId, Seq};
+use crate::bounds;
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, Event, Place};
 use std::collections::BTreeSet;
-
-/// The most messages of one event.
-const ITEMS: usize = 1_000;
 
 impl Queue {
     /// The events that make these dead messages ready again, or all of them, and how many they are: up to the first that has no
@@ -44,8 +42,9 @@ impl Queue {
         let items = items
             .take_while(|place| self.tracked.get(place).is_some_and(|tracked| fits(tracked.bytes)));
         let items: Vec<_> = items.filter_map(|place| self.last_delivery(place)).collect();
-        let events =
-            items.chunks(ITEMS).map(|items| Event::Redriven { queue, items: items.to_vec() });
+        let events = items
+            .chunks(bounds::event_messages())
+            .map(|items| Event::Redriven { queue, items: items.to_vec() });
         (events.collect(), items.len() as u64)
     }
 
@@ -62,7 +61,7 @@ impl Queue {
             Some(DeliveredItem { id: self.last_delivery(*place)?, bytes })
         });
         let items: Vec<_> = oldest.collect();
-        let events = items.chunks(ITEMS).map(|items| Event::Removed {
+        let events = items.chunks(bounds::event_messages()).map(|items| Event::Removed {
             queue,
             at_ms,
             reason: DeadReason::Dropped,

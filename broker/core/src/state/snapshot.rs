@@ -7,6 +7,7 @@ use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
 use super::{Frame, Shard, balance, groups, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
+use crate::bounds;
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
 use crate::event::{BadEvent, ERROR_MAX, NO_QUEUE, PART_MAX, Place, Stamp, ThrottleEvent};
@@ -44,9 +45,6 @@ const REDRIVEN: u8 = 0x20;
 const ACKED: u8 = 0;
 const PURGED: u8 = 1;
 const DIED: u8 = 2;
-
-/// Small parts leave little unused at the end of a reserved file.
-const SMALL_PART: usize = 4 << 10;
 
 /// How much a snapshot holds, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +89,8 @@ impl Writer {
             Some(part) => part.append(&mut self.item),
             None => {
                 // A part that grew by doubling would take up to twice its size. One byte more makes it an entry.
-                let mut part = Vec::with_capacity(self.item.len().max(SMALL_PART) + 1);
+                let mut part =
+                    Vec::with_capacity(self.item.len().max(bounds::snapshot_part_bytes()) + 1);
                 part.append(&mut self.item);
                 self.parts.push(part);
             }
@@ -108,7 +107,7 @@ impl Shard {
 
     /// The same, unless it takes more than `max` bytes.
     pub(crate) fn snapshot_within(&self, detail: Detail, max: u64) -> Option<Vec<Vec<u8>>> {
-        self.encode(detail, Some(SMALL_PART), max).map(|to| to.parts)
+        self.encode(detail, Some(bounds::snapshot_part_bytes()), max).map(|to| to.parts)
     }
 
     /// The size of the smallest snapshot. Measuring it takes no memory.

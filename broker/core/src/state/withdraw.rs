@@ -6,11 +6,9 @@ use super::queue::{How, Queue, places};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
 use crate::api::{Band, MessageState, QueueId, Seq, Turn};
+use crate::bounds;
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, Event, Place};
 use plimsoll::Offset;
-
-/// The most messages of one event.
-const ITEMS: usize = 1_000;
 
 /// Where a message stands, and what is known of it beside its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,7 +183,7 @@ impl Queue {
             Some(DeliveredItem { id: self.last_delivery(dead.place)?, bytes: dead.bytes })
         });
         let items: Vec<_> = items.collect();
-        let events = items.chunks(ITEMS).map(|items| Event::Removed {
+        let events = items.chunks(bounds::event_messages()).map(|items| Event::Removed {
             queue,
             at_ms,
             reason: cause.as_reason(),

@@ -8,9 +8,7 @@ use crate::api::{Band, QueueId, Seq, Turn};
 use crate::bounds;
 use crate::event::Place;
 use crate::message::Properties;
-use crate::owner::shard::{
-    LOOK_BYTES, LaneLog, Mode, ReadDone, Shard, read_up_to, until_ms, wanted,
-};
+use crate::owner::shard::{LaneLog, Mode, ReadDone, Shard, read_up_to, until_ms, wanted};
 use crate::state::BandState;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
@@ -185,7 +183,7 @@ fn find_keys(band: Band, log: &LaneLog, from: Offset) -> Looked {
     };
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
-        while looked.found.len() < bounds::keys_seen() && bytes < LOOK_BYTES {
+        while looked.found.len() < bounds::keys_seen() && bytes < bounds::look_bytes() {
             let Some(offset) = reader.next_with(|offset, _, record| {
                 bytes += record.headers.len() + record.payload.len();
                 looked.found.push((offset, hash(record.headers)));

@@ -7,8 +7,7 @@ use crate::api::{QueueId, Seq};
 use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::owner::shard::{
-    Excerpts, LOOK_BYTES, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
-    wanted,
+    Excerpts, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places, wanted,
 };
 use crate::state::balance::Cause;
 use plimsoll::Offset;
@@ -196,7 +195,8 @@ fn too_old(
     for some in list.chunks(16) {
         let ReadDone { found, lost, error, .. } = read_places(sources, some.to_vec());
         // A removal would take those in front of it along, whose age is unknown.
-        if error.is_some() || found.len() + lost.len() < some.len() || bytes >= LOOK_BYTES {
+        if error.is_some() || found.len() + lost.len() < some.len() || bytes >= bounds::look_bytes()
+        {
             break;
         }
         for of in found {

@@ -7,6 +7,7 @@
 use super::recover::Files;
 use super::{Done, Loader, Sink};
 use crate::api::{Band, ByQueue, QueueId};
+use crate::bounds;
 use crate::logs::ends::{self, Ends, Extent};
 use crate::logs::{self, Log, Store};
 use crate::owner::shard::{Layout, Mode, PartsLog, Runtime, Shard};
@@ -18,9 +19,6 @@ use std::time::Duration;
 
 /// How long after a failure nothing is noted.
 const NOTE_AGAIN: Duration = Duration::from_secs(30);
-/// How often it is noted where logs end that are still in the same file. So an older copy of one is known for what it is, also after a
-/// crash, but for the last minute.
-const ROUND: Duration = Duration::from_secs(60);
 /// Records of one append.
 const RECORDS_AT_ONCE: usize = 16;
 /// All is written anew, and what was before is freed, when so many times as many bytes were written since.
@@ -412,7 +410,7 @@ impl Loader {
         }
         let all = now >= self.high_water.round_at;
         if all {
-            self.high_water.round_at = now + ROUND;
+            self.high_water.round_at = now + Duration::from_millis(bounds::note_ends_ms());
             let behind = std::mem::take(&mut self.high_water.behind);
             self.high_water.touched.extend(behind);
         }

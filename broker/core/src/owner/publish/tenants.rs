@@ -8,7 +8,7 @@ use crate::bounds;
 use crate::event::Place;
 use crate::message::Properties;
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{LOOK_BYTES, LaneLog, Shard};
+use crate::owner::shard::{LaneLog, Shard};
 use crate::state::Queue;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
@@ -177,7 +177,7 @@ fn look(log: &LaneLog, range: Range<Offset>) -> Result<Looked, ReadError> {
         let Some((offset, tenant)) = read.filter(|(offset, _)| *offset < range.end) else { break };
         looked.found.extend(tenant.map(|tenant| (offset, tenant)));
         looked.next = Some(offset.plus(1));
-        if bytes >= LOOK_BYTES {
+        if bytes >= bounds::look_bytes() {
             break;
         }
     }

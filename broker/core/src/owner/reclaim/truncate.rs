@@ -17,8 +17,6 @@ use plimsoll::{Level, Offset};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Truncations under way at once.
-const TRUNCATIONS_MAX: usize = 4;
 /// The keys that are carried in one turn take one of so many parts of the memory limit. All at once would take a twelfth.
 const CARRY_PARTS: u64 = 128;
 /// In a cluster, finished messages are truncated before the copies write them to the queue's log, if that saves so many bytes. Each copy
@@ -195,7 +193,7 @@ impl Reclaimer {
                 }
             }
             for (band, to) in due {
-                if self.truncation.running < TRUNCATIONS_MAX {
+                if self.truncation.running < bounds::truncations() {
                     self.truncate(shard, loader, queue, band, to);
                 }
             }
@@ -222,7 +220,7 @@ impl Reclaimer {
         let due = self.truncation.emptied.iter().filter(|(_, of)| is_due(of));
         let due: Vec<_> = due.map(|(log, of)| (*log, of.end)).collect();
         for ((queue, band), end) in due {
-            if self.truncation.running >= TRUNCATIONS_MAX {
+            if self.truncation.running >= bounds::truncations() {
                 self.truncation.emptied_at = now;
                 return;
             }

@@ -35,8 +35,8 @@ pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_b
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};
 pub(super) use read::{
-    Completer, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range,
-    read_up_to, until_ms, wanted,
+    Completer, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range, read_up_to,
+    until_ms, wanted,
 };
 pub(crate) use registry::{Listed, Registry};
 pub(crate) use reserve::Blocked;

@@ -19,8 +19,6 @@ use plimsoll::{Offset, Record};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most bytes of one look.
-pub(crate) const LOOK_BYTES: usize = 16 << 20;
 /// A read that is bounded gives up after so many failures.
 const FAILURES_MAX: usize = 16;
 

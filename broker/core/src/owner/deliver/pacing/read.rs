@@ -7,9 +7,7 @@ use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::owner::deliver::read::{end_unreadable, may_read, note_read};
 use crate::owner::deliver::{Deliveries, Done, FollowUp, Sink};
-use crate::owner::shard::{
-    LOOK_BYTES, Loaded, Mode, ReadDone, Shard, Sources, message_of, read_up_to, wanted,
-};
+use crate::owner::shard::{Loaded, Mode, ReadDone, Shard, Sources, message_of, read_up_to, wanted};
 use crate::schedule::{Found, Look, Unread};
 use crate::state::Phase;
 use crate::throttle::Rules;
@@ -270,7 +268,7 @@ fn look_through(sources: &Sources, rules: &Rules, look: Look, time: &Time) -> Lo
             messages.extend(message_of(look.band, record).ok());
         }
         bytes += headers.len() + payload.len();
-        labels.len() < look.records && bytes < LOOK_BYTES
+        labels.len() < look.records && bytes < bounds::look_bytes()
     };
     let result = sources.log(look.band).map_or(Ok(()), |log| {
         let mut reader = log.read_past_gap(look.from)?;
