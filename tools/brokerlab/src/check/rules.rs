@@ -155,6 +155,9 @@ impl Checker {
         let back_ms = &mut self.queues[usize::from(queue)].back_ms;
         if !over {
             *back_ms = None;
+        } else if self.is_cluster {
+            // No client knows when a leader has changed.
+            back_ms.get_or_insert(self.now_ms);
         }
         // A crash brings back what was dropped by an event that was not durable. Nothing that took its place was confirmed.
         let drops_again = drops && back_ms.is_some_and(|back_ms| self.now_ms < back_ms + DROPS_MS);
