@@ -137,6 +137,10 @@ impl Consumer {
                 if messages.is_empty() && reason.is_none() {
                     self.load.check().found(Breach::Settle, "an empty receive says no reason (Q7)");
                 }
+                // A node that stops ends the wait, though the leader may still lease messages to this receive.
+                if messages.is_empty() && sent.elapsed() < wait {
+                    self.load.check().receive_failed(asked, ask.max);
+                }
                 if messages.len() > ask.max {
                     self.load.check().found(
                         Breach::Settle,
