@@ -81,7 +81,7 @@ groups:
       - alert: PlimsollMessagesMissing
         expr: plimsoll_queue_missing_messages != 0
         labels: {severity: critical}
-        annotations: {summary: "Queue {{ $labels.queue }} misses confirmed messages, and keeps its files"}
+        annotations: {summary: "Queue {{ $labels.queue }} has lost track of confirmed messages, and keeps its files"}
       - alert: PlimsollQueueWithoutConsumer
         expr: plimsoll_queue_ready > 0 and plimsoll_queue_consumers == 0 and plimsoll_queue_paused == 0
         for: 10m

@@ -100,7 +100,7 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: critical, queue: jobs}
-            exp_annotations: {summary: "Queue jobs misses confirmed messages, and keeps its files"}
+            exp_annotations: {summary: "Queue jobs has lost track of confirmed messages, and keeps its files"}
   - interval: 1m
     input_series:
       - {series: 'plimsoll_queue_ready{queue="jobs"}', values: '7x40'}

@@ -45,7 +45,7 @@ pub(super) fn reconcile(name: &str) -> Markup {
     html! {
         details #reconcile.card open {
             summary { "Reconcile the missing messages" }
-            p { "The broker keeps the files that may hold them. If you deliver those again, finished messages in them come again too. If you release them, the missing messages are gone for good." }
+            p { "The broker keeps the files that may hold them. If you deliver those again, acknowledged and cancelled messages in them come again too. If you release them, the missing messages are gone for good." }
             form.fields method="post" action=(action(name, "reconcile")) {
                 (typed(name))
                 button name="action" value="redeliver" { "Deliver again" }

@@ -39,7 +39,7 @@ pub struct Balance {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Reconcile {
-    /// Deliver their messages again. Finished messages among them come again too.
+    /// Deliver their messages again. Acknowledged and cancelled messages among them come again too. It is refused if a record is damaged.
     Redeliver,
     /// Give the missing messages up, and free the files.
     Release,

@@ -106,7 +106,7 @@ fn of_trouble((queue, why, since_ms): (QueueName, String, u64)) -> AttentionItem
 
 fn of_unbalanced((queue, missing, since_ms): (QueueName, i64, u64)) -> AttentionItem {
     let detail = format!(
-        "queue {:?} misses {}, and keeps its files until `plimsoll queue reconcile` delivers them again or releases them",
+        "the balance of queue {:?} lacks {}; the queue keeps its files until you run `plimsoll queue reconcile`",
         queue.as_str(),
         counted(missing.unsigned_abs(), "confirmed message")
     );

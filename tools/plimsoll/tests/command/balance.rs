@@ -42,8 +42,14 @@ fn a_damaged_message_is_missing_until_an_operator_has_it_delivered_again() {
     drain();
     let wrong = "202 confirmed = 0 held + 201 acknowledged + 1 missing";
     assert!(queue(&broker, "show jobs").text().contains(wrong));
+    until("the queue is not shown as well", || {
+        queue(&broker, "explain jobs").text().contains("also: balance")
+    });
+    queue(&broker, "reconcile jobs --redeliver --yes").exits(2).says(&["nothing was changed"]);
 
     file.write_all_at(b"f", at).unwrap();
+    until("the files say so too", || run("verify {}", &data).text().contains(wrong));
+    run("verify {}", &data).exits(1).says(&["lacks 1 confirmed message"]);
     queue(&broker, "reconcile jobs --yes").exits(2);
     queue(&broker, "reconcile jobs --release").exits(2).says(&["needs --yes"]);
     let told = queue(&broker, "reconcile jobs --redeliver --yes").exits(0);

@@ -34,6 +34,7 @@ pub(super) enum Done {
     /// And whether the log lacks long entries now.
     DedupFreed(bool),
     EventsFreed,
+    Redelivery(Box<balance::Redelivery>),
     KeysSaved(Vec<CarriedEntry>),
     Copied(Box<Copied>),
     Parts(Box<parts::Step>),
@@ -84,6 +85,7 @@ impl Reclaimer {
             Done::Truncated(queue, band) => self.truncated(shard, queue, band),
             Done::DedupCarried(carried) => self.dedup_carried(shard, *carried),
             Done::DedupFreed(lacks_long) => self.dedup_freed(lacks_long),
+            Done::Redelivery(read) => balance::redeliver(shard, deliveries, *read),
             Done::EventsFreed => self.events_freed(shard),
             Done::KeysSaved(entries) => self.keys_saved(shard, &entries),
             Done::Parts(step) => self.parts_done(shard, *step),

@@ -6,6 +6,7 @@ use crate::api::{
     Counts, Explained, Fault, FullQueue, NewMessage, QueueArguments, QueueId, QueueSettings,
     QueueSummary, QueueTotals, Waits, Webhook,
 };
+use crate::audit::counted;
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
 use crate::logs;
@@ -182,6 +183,13 @@ impl Listed {
         if let Some((_, limit, max)) = lock(&self.full).filter(|_| !explained.has(Concern::Full)) {
             let detail = format!("it has refused publishes, and is still near {max} ({limit})");
             explained.publish.push(Waits::new("queue_full", detail));
+        }
+        if let Some((_, missing)) = *lock(&self.missing) {
+            let detail = format!(
+                "its balance lacks {}",
+                counted(missing.unsigned_abs(), "confirmed message")
+            );
+            explained.also.push(Waits::new("balance", detail));
         }
         let letters = self.letters.waits();
         explained.dead_letters.extend(letters.map(|(_, why)| Waits::new("dead_letter_queue", why)));
@@ -580,16 +588,17 @@ impl Registry {
         troubled.collect()
     }
 
-    /// An owner has checked a queue's balance.
-    pub(crate) fn report_missing(&self, id: QueueId, missing: i64, now_ms: u64) {
+    /// An owner has checked a queue's balance. Says whether the number has changed.
+    pub(crate) fn report_missing(&self, id: QueueId, missing: i64, now_ms: u64) -> bool {
         let queues = self.read();
-        let Some((name, listed)) = queues.by_id.get(&id) else { return };
+        let Some((name, listed)) = queues.by_id.get(&id) else { return false };
         let mut known = lock(&listed.missing);
         let (since_ms, before) = known.unwrap_or((now_ms, 0));
         if missing != 0 && missing != before {
             tracing::error!(queue = %name, missing, "confirmed messages are missing; the queue keeps its files until `plimsoll queue reconcile`");
         }
         *known = (missing != 0).then_some((since_ms, missing));
+        missing != before
     }
 
     /// Queues whose balance is wrong, by name: how many messages are missing, and since when.

@@ -6,7 +6,7 @@ use super::failure::removing;
 use crate::balance;
 use crate::output;
 use crate::output::confirm;
-use crate::output::failure::Failure;
+use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::{count, thousands};
 use clap::Args;
 use plimsoll_client::{Client, Counts, QueueSummary};
@@ -118,7 +118,7 @@ Examples:
 pub(crate) struct Reconcile {
     /// The queue
     queue: String,
-    /// Deliver the messages of the kept files again; finished messages among them come again too
+    /// Deliver the messages of the kept files again; acknowledged and cancelled messages among them come again too
     #[arg(long, group = "action")]
     redeliver: bool,
     /// Give the missing messages up for good, and free their files
@@ -133,12 +133,17 @@ impl Reconcile {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         confirm::check(self.yes, format_args!("reconciling {}", self.queue))?;
         let queue = client.queue(&self.queue);
-        let missing = queue.show().await?.balance.map(|before| before.missing.unsigned_abs());
-        let messages =
-            missing.map_or(UNKNOWN.to_owned(), |number| count(number, "missing message"));
+        let view = queue.show().await?;
+        let Some(missing) = view.balance.map(|before| before.missing.unsigned_abs()) else {
+            let why = view.summary.trouble.as_deref().unwrap_or("the broker is too old");
+            let sentence =
+                format!("the balance of {} is unknown, so nothing was done: {why}", self.queue);
+            return Err(Failure::new(Exit::Io, sentence));
+        };
+        let messages = count(missing, "missing message");
         let (verb, done) =
             if self.release { ("Give up", "released") } else { ("Redeliver", "redelivered") };
-        let asks = !self.yes && missing != Some(0);
+        let asks = !self.yes && missing != 0;
         if asks && !confirm::ask(format_args!("{verb} {messages} of {}?", self.queue))? {
             return Err(Failure::usage(format!("{} was not changed", self.queue)));
         }

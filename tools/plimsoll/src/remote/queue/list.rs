@@ -92,7 +92,7 @@ fn concerns(explained: &Explained) -> Vec<String> {
     let all = explained.receive.iter().chain(&explained.publish).chain(&explained.also);
     let other = all
         .map(|waits| &waits.reason)
-        .find(|reason| matches!(reason.as_str(), "jobs_wait" | "webhook"));
+        .find(|reason| matches!(reason.as_str(), "balance" | "jobs_wait" | "webhook"));
     let name = |concern| other.filter(|_| concern == "other").unwrap_or(concern).clone();
     explained.concerns.iter().map(name).collect()
 }

@@ -80,9 +80,8 @@ fn describe(dir: &Path, id: QueueId, name: Option<&str>, balance: Balance) -> Qu
     let shown = name.map_or(format!("queue {id}"), |name| format!("queue {name:?}"));
     let finding = (balance.missing != 0).then(|| {
         let missing = count(balance.missing.unsigned_abs(), "confirmed message");
-        let detail = format!(
-            "{shown} misses {missing}: start the broker, and run `plimsoll queue reconcile`"
-        );
+        let detail =
+            format!("the balance of {shown} lacks {missing}: run `plimsoll queue reconcile`");
         damaged(dir.join(format!("{}{id}", logs::QUEUES)), detail)
     });
     QueueBalance {
