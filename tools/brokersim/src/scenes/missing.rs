@@ -2,7 +2,7 @@
 
 use super::storm::hold_full;
 use super::witness::leave;
-use crate::clients::{declare, is_empty, receipts, receive};
+use crate::clients::{declare, is_empty, queues::note_return, receipts, receive};
 use crate::cluster::{Cluster, client, items};
 use crate::os::BALANCER;
 use crate::wait::{self, done, until};
@@ -79,7 +79,13 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
     let (path, body) =
         (format!("/api/v1/queue/{QUEUE}/reconcile"), json!({ "action": "redeliver" }));
     let ask = async || done(client(BALANCER).call(Method::POST, &path, &body).await);
-    let reconcile = async { assert_eq!(until("a redelivery", 60, ask).await["missing"], 0) };
+    let reconcile = async {
+        assert_eq!(until("a redelivery", 60, ask).await["missing"], 0);
+        // The shard is loaded again in a moment, and its leases then run as after a restart.
+        note_return();
+        wait::millis(1_000).await;
+        note_return();
+    };
     match chance.bool() {
         true => hold_full(&cluster.shuffled(chance), 0, reconcile).await,
         false => reconcile.await,
