@@ -189,6 +189,8 @@ pub struct Checker {
     breaches: HashMap<Breach, u64>,
     told: Vec<String>,
     is_cluster: bool,
+    /// A receive that fails may have given its messages back.
+    undoes_receives: bool,
     excused: Vec<Breach>,
 }
 
@@ -210,13 +212,19 @@ impl Checker {
             breaches: HashMap::new(),
             told: Vec::new(),
             is_cluster: false,
+            undoes_receives: false,
             excused: Vec::new(),
         }
     }
 
     /// The broker is a cluster, whose manual allows more than that of a single broker.
     pub fn expect_cluster(&mut self) {
-        self.is_cluster = true;
+        (self.is_cluster, self.undoes_receives) = (true, true);
+    }
+
+    /// Connections are reset while the broker runs, so it gives back what it could not send on them.
+    pub fn expect_resets(&mut self) {
+        self.undoes_receives = true;
     }
 
     /// See [`Checker::expect_cluster`].

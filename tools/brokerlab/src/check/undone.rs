@@ -2,7 +2,8 @@
 //!
 //! A stream that ends may have been assigned messages that it never sent. They come again with no attempt counted. Meanwhile they were in
 //! flight: others overtook them, and purges and drops spared them. A client may see that before the stream's end, so it is judged last.
-//! In a cluster, a receive that fails does the same: its node gives back what it has not passed on.
+//! In a cluster, a receive that fails does the same: its node gives back what it has not passed on. So does a single broker
+//! whose connection is reset.
 
 use super::{Asked, Breach, Checker};
 use std::collections::{BTreeMap, VecDeque};
@@ -44,7 +45,7 @@ impl Checker {
     pub(super) fn out_of_turn(&mut self, queue: u8, slot: u64, breach: Breach, what: String) {
         let during_ms = u64::from(self.known(slot).sent_ms)..=self.now_ms;
         let queue = &mut self.queues[usize::from(queue)];
-        if self.is_cluster {
+        if self.undoes_receives {
             queue.undone.get_or_insert_default();
         }
         // A deletion does not spare what is in flight.
@@ -63,7 +64,7 @@ impl Checker {
 
     /// A receive of up to `max` messages was sent, and has failed.
     pub fn receive_failed(&mut self, asked: Asked, max: usize) {
-        if self.is_cluster {
+        if self.undoes_receives {
             self.may_undo(&vec![asked; max].into());
         }
     }

@@ -65,6 +65,9 @@ impl Queues {
         let load = Load::with(address, run, names, profiles, PUBLISHERS, MESSAGES_EACH);
         if plan.single {
             OF_SINGLE.with_borrow_mut(|loads| loads.push(load.clone()));
+            if plan.faults.contains(&crate::scenes::storm::Fault::Reset) {
+                load.check().expect_resets();
+            }
         } else {
             load.check().expect_cluster();
         }
