@@ -10,6 +10,9 @@ pub(crate) fn fill(path: &Path) {
     // Several files: XFS refuses to make one longer while it still has blocks for another.
     for number in 0..10_000 {
         let path = path.with_extension(number.to_string());
+        if path.exists() {
+            continue;
+        }
         let Ok(mut file) = File::create_new(path) else { break };
         let mut bytes = 0;
         for step in [1 << 20, 1 << 16, 1 << 12, 1 << 8, 1] {

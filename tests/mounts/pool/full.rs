@@ -80,6 +80,8 @@ fn at_no_free_bytes(kind: &str, mount: &Path) {
     // Each log gets one: files that were spares in another life must be stamped first.
     lab.restart(End::Dropped);
     assert_eq!(lab.pool(0).kept_back_missing, 0, "{kind}");
+    // A start removes the files that logs had made ahead and not begun.
+    fill(mount);
     let some = LOGS / 2;
     for journal in lab.journals.values_mut().take(some) {
         journal.publish(Acknowledge, 1, 4000).unwrap();
