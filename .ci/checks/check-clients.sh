@@ -64,14 +64,21 @@ install() {
     eval "${commands//THE-URL/file://$CLONE}"
 }
 
+# A suite takes a line from this pipe while it runs. All at once, they would starve the tests that have a real clock.
+mkfifo "$SCRATCH/turns"
+exec {turns}<>"$SCRATCH/turns"
+for _ in $(seq $((3 * $(nproc)))); do echo >&"$turns"; done
+
 # suite CLIENT FILES…: those of $tree, with the driver in the current directory.
 tree=$ROOT
 suite() {
     local project=$PWD python=$SCRATCH/python-2/venv/bin/python driver=driver.py code=0
     [[ $1 != node ]] || python=python3 driver=driver.mjs
     cd "$tree/clients/tests"
+    read -ru "$turns"
     CLIENT=$1 PROJECT=$project DRIVER=$project/$driver PYTHONPATH=$tree/tools/testkit/python:$HOSTS TMPDIR=$data \
         timeout 900 "$python" -m unittest "${@:2}" "${ARGUMENTS[@]}" || code=$?
+    echo >&"$turns"
     # 5 says that the arguments have chosen no test of these files.
     ((code == 0 || (code == 5 && ${#ARGUMENTS[@]} > 0)))
 }
