@@ -33,8 +33,11 @@ pub(super) struct DataDir {
 /// The extension of what is in the trash, but perhaps not durably.
 const MOVING: &str = "moving";
 
-fn is_moving(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == MOVING)
+/// Whether `bury` gave this name, with this extension. Anything else in the trash is somebody's files, and stays.
+fn is_buried(path: &Path, extension: &str) -> bool {
+    let is_number = |stem: &str| stem.len() == 16 && u64::from_str_radix(stem, 16).is_ok();
+    path.file_stem().and_then(|stem| stem.to_str()).is_some_and(is_number)
+        && path.extension().unwrap_or_default() == extension
 }
 
 fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
@@ -203,7 +206,7 @@ impl DataDir {
     fn settle_trash(&self, fs: &dyn FileSystem) -> Result<(), DiskError> {
         let entries = fs.list(&self.trash).disk("list", &self.trash)?;
         let paths = entries.iter().map(|entry| self.trash.join(&entry.name));
-        let moving: Vec<PathBuf> = paths.filter(|path| is_moving(path)).collect();
+        let moving: Vec<PathBuf> = paths.filter(|path| is_buried(path, MOVING)).collect();
         if moving.is_empty() {
             return Ok(());
         }
@@ -227,7 +230,7 @@ impl DataDir {
         let mut removed = false;
         for entry in fs.list(&self.trash).disk("list", &self.trash)? {
             let path = self.trash.join(&entry.name);
-            if !is_moving(&path) {
+            if is_buried(&path, "") {
                 remove_tree(fs, &path, entry.kind)?;
                 removed = true;
             }

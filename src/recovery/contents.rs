@@ -11,7 +11,7 @@ pub(crate) const DIRS: [&str; 4] = ["logs", "spares", "trash", "quarantine"];
 /// Whose files a directory holds.
 ///
 /// Only `LAYOUT` or a segment file shows that the files are ours. Other programs have a `LOCK` or a folder `logs` too, and a start
-/// would empty their `trash` and `spares`.
+/// would empty their `spares`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Contents {
     /// Nobody's.

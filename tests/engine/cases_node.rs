@@ -183,10 +183,10 @@ fn victim_is_untouched(fs: &SimFileSystem) {
 fn case_J5_links_are_never_followed() {
     let (mut world, fs) = with_a_victim();
     // Removed as links at start: what is temporary, spare or being deleted.
-    for link in ["spares/0000000000000001.tmp", "LAYOUT.tmp", "trash/0011223344556677", "trash/x"] {
+    for link in ["spares/0000000000000001.tmp", "LAYOUT.tmp", "trash/0011223344556677"] {
         fs.prepare_link(Path::new(DATA).join(link), "/victim/a").unwrap();
     }
-    fs.prepare_link(Path::new(DATA).join("trash/dir"), "/victim").unwrap();
+    fs.prepare_link(Path::new(DATA).join("trash/8899aabbccddeeff"), "/victim").unwrap();
     world.start();
     world.open("good");
     assert_eq!(world.log("good").durable(), Offset(1));
@@ -319,6 +319,25 @@ fn a_directory_of_another_program_is_refused_although_it_has_our_folder_names() 
         assert!(matches!(refused, Err(OpenError::Foreign { .. })), "{names:?}: {refused:?}");
         assert!(names.iter().all(|name| dir.path().join(name).exists()), "{names:?}");
         assert!(!dir.path().join("quarantine").exists(), "{names:?}");
+    }
+}
+
+#[test]
+fn a_data_directory_in_the_trash_of_another_keeps_its_records() {
+    for inner in ["trash", "trash/old", "trash/old.moving", "trash/2027/01"] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |path: &Path| Node::open(path, NodeOptions::default()).unwrap();
+        open(dir.path()).close().unwrap();
+        let node = open(&dir.path().join(inner));
+        let log = node.open_log(&name("orders"), LogOptions::default()).unwrap();
+        log.publish(WriteClass::Publish, &[NewRecord::new(b"one")]).unwrap();
+        drop(log);
+        node.close().unwrap();
+
+        open(dir.path()).close().unwrap();
+        let node = open(&dir.path().join(inner));
+        let log = node.open_log(&name("orders"), LogOptions::default()).unwrap();
+        assert_eq!(log.durable(), Offset(1), "{inner}");
     }
 }
 
