@@ -1,6 +1,7 @@
 //! `plimsoll forward`, between a real broker and a scripted API.
 
 mod outages;
+mod responses;
 mod surroundings;
 
 use crate::support::scripted::{response, verbatim};

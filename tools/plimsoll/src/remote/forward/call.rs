@@ -172,7 +172,7 @@ impl<'a> Caller<'a> {
     fn finish(&mut self, mut job: Job, begun: Instant, response: Result<Response<Bytes>, Error>) {
         let own = &self.options.message_error;
         let outcome = match &response {
-            Ok(response) => verdict::of(response, own),
+            Ok(response) => verdict::of(response, job.delivery.attempts, own),
             Err(error) if error.advice() == Advice::Retry => Outcome::Unreachable,
             Err(_) if own.iter().any(|named| named.contains(&408)) => {
                 Outcome::Sure(Verdict::Failed)
@@ -304,7 +304,10 @@ impl<'a> Caller<'a> {
 
 /// Shows a response to the key's pacer. Returns the pause that the response asks for, and whether that is surely for all messages: an
 /// empty budget is, and GitHub bans those who go on. The breaker decides who waits for any other pause.
-fn pause_after(pacer: &Pacer, outcome: Outcome, headers: HeaderMap) -> (Duration, bool) {
+fn pause_after(pacer: &Pacer, outcome: Outcome, mut headers: HeaderMap) -> (Duration, bool) {
+    if outcome != Outcome::Limited && !verdict::asks_for_pause(&headers) {
+        headers.remove(RETRY_AFTER);
+    }
     // The pacer goes by the status, which does not tell every limit.
     let status = match outcome {
         Outcome::Sure(Verdict::Done) => {

@@ -1,11 +1,10 @@
-//! What a response means for its message. Pure.
+//! What a response means for its message.
 
 use super::vendors;
-use http::Response;
 use http::header::RETRY_AFTER;
-use plimsoll_client::QueueSettings;
+use http::{HeaderMap, Response};
+use plimsoll_client::{Pacer, QueueSettings};
 use serde::Serialize;
-use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -35,32 +34,37 @@ pub(super) enum Outcome {
     Unreachable,
 }
 
+/// Some APIs send `Retry-After` with every response, beside a budget that is far from empty. GitHub has limits beside its budget.
+pub(super) fn asks_for_pause(headers: &HeaderMap) -> bool {
+    let has_calls_left = || {
+        let pacer = Pacer::new(1, Duration::ZERO);
+        pacer.observe(200, headers);
+        pacer.remaining() > Some(0)
+    };
+    headers.contains_key(RETRY_AFTER) && (vendors::is_github(headers) || !has_calls_left())
+}
+
 /// `own` are the statuses of `--message-error`.
-pub(super) fn of(response: &Response<impl AsRef<[u8]>>, own: &[RangeInclusive<u16>]) -> Outcome {
-    let (status, headers, body) =
-        (response.status().as_u16(), response.headers(), response.body().as_ref());
-    let may_have_code = status >= 300 || memchr::memmem::find(body, b"\"error").is_some();
-    let body: Value =
-        may_have_code.then(|| serde_json::from_slice(body).ok()).flatten().unwrap_or_default();
-    let (left, has_time) =
-        (headers.get("x-ratelimit-remaining"), headers.contains_key(RETRY_AFTER));
-    let link = vendors::links_to_limit(&body);
-    let is_own = own.iter().any(|of| of.contains(&status));
+pub(super) fn of(
+    response: &Response<impl AsRef<[u8]>>,
+    attempt: u32,
+    own: &[RangeInclusive<u16>],
+) -> Outcome {
+    let (status, headers) = (vendors::meaning(response), response.headers());
+    let is_used_up = headers.get("x-ratelimit-remaining").is_some_and(|left| left == "0");
+    let is_own = own.iter().any(|named| named.contains(&status));
     match status {
         420 | 429 => Outcome::Limited,
-        403 if has_time || left.is_some_and(|left| left == "0") || link == Some(true) => {
-            Outcome::Limited
-        }
-        _ if vendors::is_limit(&body) => Outcome::Limited,
-        400 if vendors::is_limit_in_xml(response.body().as_ref()) => Outcome::Limited,
-        200..300 if vendors::refuses_token(&body) => Outcome::Failed(Verdict::Held),
-        200..300 => Outcome::Sure(Verdict::Done),
+        403 if is_used_up || asks_for_pause(headers) => Outcome::Limited,
+        // 303 names what the call has made (RFC 9110, 15.4.4).
+        200..=299 | 303 => Outcome::Sure(Verdict::Done),
         408 | 500.. if is_own => Outcome::Sure(Verdict::Failed),
         _ if is_own => Outcome::Sure(Verdict::Rejected),
-        403 if vendors::is_github(headers) && link.is_none() => Outcome::Limited,
-        400..500 | 503 if has_time => Outcome::Limited,
+        400..500 | 503 if asks_for_pause(headers) => Outcome::Limited,
+        // An earlier call with the same `Idempotency-Key` may still be running.
+        409 if attempt > 1 => Outcome::Failed(Verdict::Held),
         // The API has done nothing, and blames the credentials, the URL or itself.
-        401..=405 | 407 | 410 | 503 => Outcome::Failed(Verdict::Held),
+        301 | 307 | 308 | 401..=405 | 407 | 410 | 503 => Outcome::Failed(Verdict::Held),
         400 | 409 | 413 | 415 | 422 => Outcome::Failed(Verdict::Rejected),
         // The call may have had an effect.
         _ => Outcome::Failed(Verdict::Failed),
@@ -82,7 +86,9 @@ mod tests {
     fn the_status_decides_and_a_403_may_be_a_rate_limit() {
         for (status, left, outcome) in [
             (204, "0", Outcome::Sure(Verdict::Done)),
-            (301, "9", Outcome::Failed(Verdict::Failed)),
+            (301, "9", Outcome::Failed(Verdict::Held)),
+            (302, "9", Outcome::Failed(Verdict::Failed)),
+            (303, "9", Outcome::Sure(Verdict::Done)),
             (400, "0", Outcome::Failed(Verdict::Rejected)),
             (403, "9", Outcome::Failed(Verdict::Held)),
             (403, "0", Outcome::Limited),
@@ -93,7 +99,7 @@ mod tests {
             (503, "9", Outcome::Failed(Verdict::Held)),
         ] {
             let response = Response::builder().status(status).header("X-RateLimit-Remaining", left);
-            assert_eq!(of(&response.body("").unwrap(), &[]), outcome, "{status}, {left} left");
+            assert_eq!(of(&response.body("").unwrap(), 1, &[]), outcome, "{status}, {left} left");
         }
     }
 
