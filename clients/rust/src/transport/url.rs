@@ -12,10 +12,6 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(super) const ADDRESSES_MAX: usize = 64;
 const QUEUES: &str = "/api/v1/queue/";
 
-fn wrong(url: &str, why: &str) -> Error {
-    Error::new(Advice::Fix, format!("{url:?} is not the URL of a broker: {why}"))
-}
-
 /// A URL of HTTP, with a host. The error does not repeat it.
 pub(super) fn parse(url: &str) -> Result<Uri, String> {
     let uri: Uri = url.parse().map_err(|error| format!("{error}"))?;
@@ -33,13 +29,13 @@ pub(super) fn parse(url: &str) -> Result<Uri, String> {
 }
 
 /// What stands before `/api`, without a slash at the end.
-fn base(url: &str) -> Result<String, Error> {
-    let uri = parse(url).map_err(|why| wrong(url, &why))?;
+fn base(url: &str) -> Result<String, String> {
+    let uri = parse(url)?;
     match (uri.scheme_str(), uri.authority(), uri.query()) {
         (Some(scheme), Some(authority), None) if !authority.as_str().contains('@') => {
             Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
         }
-        _ => Err(wrong(url, "it has more than host, port and path")),
+        _ => Err("it has more than host, port and path".into()),
     }
 }
 
@@ -55,15 +51,23 @@ fn entries(urls: &str) -> Vec<&str> {
 pub(crate) fn bases(urls: &str, more: &[String]) -> Result<Vec<String>, Error> {
     let mut all = entries(urls);
     all.extend(more.iter().map(String::as_str));
+    // A password may have commas, so it can be in any entry.
+    let may_have_secret = all.iter().any(|url| url.contains(['@', '?']));
     let mut bases = Vec::new();
     for (url, number) in all.iter().zip(1..) {
-        let checked = base(url).and_then(|base| match bases.contains(&base) {
-            true => Err(Error::invalid(&format_args!("{url:?} is given twice"))),
-            false if number > ADDRESSES_MAX => Err(Error::invalid(&format_args!(
-                "{url:?} is beyond the limit of {ADDRESSES_MAX} addresses"
+        let shown = if may_have_secret { "this".to_owned() } else { format!("{url:?}") };
+        let checked = match base(url) {
+            Err(why) => {
+                Err(Error::new(Advice::Fix, format!("{shown} is not the URL of a broker: {why}")))
+            }
+            Ok(base) if bases.contains(&base) => {
+                Err(Error::invalid(&format_args!("{shown} is given twice")))
+            }
+            Ok(_) if number > ADDRESSES_MAX => Err(Error::invalid(&format_args!(
+                "{shown} is beyond the limit of {ADDRESSES_MAX} addresses"
             ))),
-            false => Ok(base),
-        });
+            Ok(base) => Ok(base),
+        };
         bases.push(checked.map_err(|error| match all.len() {
             1 => error,
             count => error.within(format_args!("address {number} of {count}")),
@@ -122,7 +126,7 @@ mod tests {
             "http://a:",
             "http://[::1]:x",
         ] {
-            assert_eq!(base(url).unwrap_err().advice(), Advice::Fix, "{url}");
+            assert_eq!(bases(url, &[]).unwrap_err().advice(), Advice::Fix, "{url}");
         }
     }
 
@@ -139,6 +143,8 @@ mod tests {
         assert_eq!(bases(&many(64), &[]).unwrap().len(), 64);
         for (urls, says) in [
             ("http://a:1,b:2", r#"address 2 of 2: "b:2" is not the URL"#),
+            ("http://me:pass,word@a", "address 1 of 2: this is not the URL"),
+            ("http://a?token=secret", "this is not the URL"),
             ("http://a,,http://b", r#"address 2 of 3: "" is not the URL"#),
             ("http://a,http://a/", r#"address 2 of 2: "http://a/" is given twice"#),
             (&many(65), r#"address 65 of 65: "http://n65" is beyond the limit of 64"#),

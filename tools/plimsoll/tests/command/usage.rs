@@ -193,3 +193,15 @@ fn names_that_lead_out_of_the_directory_are_refused() {
     }
     assert_eq!(std::fs::read_dir(dir.path("")).unwrap().count(), 0, "nothing was made");
 }
+
+#[test]
+fn an_error_repeats_no_password_of_a_url() {
+    let dir = Dir::new();
+    for line in [
+        "queue list --url http://me:s3cret@127.0.0.1:1",
+        "serve --amqp amqp://me:s3cret@127.0.0.1:1",
+    ] {
+        let told = run(line, &dir.data());
+        assert!(told.code == 2 && !told.stderr.contains("s3cret"), "{}", told.stderr);
+    }
+}
