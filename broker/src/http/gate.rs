@@ -15,6 +15,18 @@ use http::request::Parts;
 use std::net::IpAddr;
 use std::time::Duration;
 
+/// The headers by which a proxy shows itself.
+pub(super) const OF_PROXY: [&str; 5] =
+    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+
+/// Whether a request comes from this machine. A proxy connects from here too, but adds a header or passes on the name that was called.
+fn is_local(link: &Link, parts: &Parts) -> bool {
+    link.listen.is_loopback()
+        && !OF_PROXY.iter().any(|name| parts.headers.contains_key(*name))
+        && host::asked(parts)
+            .is_ok_and(|asked| asked.is_none_or(|name| host::is_loopback(name.host())))
+}
+
 /// The token of a request. Other schemes are a proxy's business.
 fn bearer(parts: &Parts) -> Option<&[u8]> {
     let (scheme, token) = parts.headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
@@ -61,9 +73,8 @@ impl Front {
         if link.is_legacy_node {
             return legacy::login(&self.service, parts).ok_or_else(no_token);
         }
-        let address =
-            Address { client: self.client(link, parts), is_loopback: link.listen.is_loopback() };
-        let caller = if address.is_loopback && !self.service.needs_tokens() {
+        let address = self.address(link, parts);
+        let caller = if address.is_loopback {
             self.service.login(Credentials::None, address)
         } else if let Some(token) = bearer(parts) {
             self.service.learn_token(token).await?;
@@ -88,8 +99,7 @@ impl Front {
             Some(pair.split_off(pair.iter().position(|byte| *byte == b':')? + 1))
         };
         let Some(token) = password() else { return self.login(link, parts).await };
-        let address =
-            Address { client: self.client(link, parts), is_loopback: link.listen.is_loopback() };
+        let address = self.address(link, parts);
         self.service.learn_token(&token).await?;
         Ok(self.service.login(Credentials::Token(&token), address)?)
     }
@@ -98,6 +108,11 @@ impl Front {
     fn sessions<'a>(&self, link: &Link, parts: &'a Parts) -> Result<Vec<&'a [u8]>, Problem> {
         let is_secure = self.is_secure(link, parts);
         let sessions = cookies(parts, &cookie_names(link, parts, is_secure));
+        if sessions.is_empty() && !self.service.needs_tokens() {
+            let why = "a request through a proxy or from another machine needs a token, and there is none yet; \
+                create the first one with a request to localhost";
+            return Err(Problem::new(Code::Unauthorized, why));
+        }
         if sessions.is_empty() {
             return Err(no_token());
         }
@@ -111,6 +126,12 @@ impl Front {
             return Err(Problem::new(Code::ForeignOrigin, why));
         }
         Ok(sessions)
+    }
+
+    fn address(&self, link: &Link, parts: &Parts) -> Address {
+        // Once there are tokens it makes no difference, and every request passes here.
+        let is_loopback = !self.service.needs_tokens() && is_local(link, parts);
+        Address { client: self.client(link, parts), is_loopback }
     }
 
     pub(super) fn client(&self, link: &Link, parts: &Parts) -> IpAddr {

@@ -22,6 +22,11 @@ fn name(host: &str) -> String {
     host.trim_end_matches('.').to_ascii_lowercase()
 }
 
+pub(super) fn is_loopback(host: &str) -> bool {
+    host.trim_end_matches('.').eq_ignore_ascii_case("localhost")
+        || ip(host).is_some_and(|ip| ip.is_loopback())
+}
+
 /// Exactly one value, as text; `Err` for several or none that can be read.
 fn one<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> Result<Option<&'a str>, ()> {
     let mut values = headers.get_all(name).iter();

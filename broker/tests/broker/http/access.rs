@@ -103,6 +103,27 @@ async fn open_requests_end_when_their_token_is_revoked_or_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_request_is_not_local() {
+    let served = Served::with(|http| http.hosts = vec!["queue.example".into()]).await;
+    for head in [
+        "Host: localhost\r\nX-Forwarded-For: 127.0.0.1",
+        "Host: localhost\r\nForwarded: for=192.0.2.1",
+        "Host: localhost\r\nX-Real-IP: 192.0.2.1",
+        "Host: localhost\r\nVia: 1.1 gateway",
+        "Host: queue.example",
+    ] {
+        for line in ["GET /api/v1/queue", "POST /api/v1/tokens", "GET /metrics"] {
+            let (mut conn, body) = (served.connect().await, r#"{"rights":["admin"]}"#);
+            conn.send(format!("{line} HTTP/1.1\r\n{head}\r\nContent-Length: 20\r\n\r\n{body}"))
+                .await;
+            let reply = conn.reply().await.is(401, "UNAUTHORIZED");
+            assert!(reply.json().to_string().contains("through a proxy"), "{line} {head}");
+        }
+    }
+    served.ask_as("", "GET /queue", "").await.is(200, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_logins_count_by_the_address_that_only_a_trusted_proxy_can_name() {
     let mut served = Served::new().await;
     let admin = served.admin().await;
