@@ -132,8 +132,7 @@ class Again(Case):
 class Tools(Case):
     def test_the_commands_for_users_give_tokens_that_work(self):
         users = [{"name": "-it's $me", "tags": []}, {"name": "root", "tags": "management, administrator"}]
-        told = Import.apply(self, SHOP | {"users": users, "permissions": [permission("-it's $me", "^in$"), permission("root", ".*")]})
-        self.assertIn('a token has no patterns such as "^in$"', told)
+        told = Import.apply(self, SHOP | {"users": users, "permissions": [permission("-it's $me", ".*"), permission("root", ".*")]})
         first, second = (shlex.split(line)[1:] for line in told.splitlines() if "token create" in line)
         admin = json.loads(self.command(*first, "--json"))["token"]
         token = json.loads(self.command(*second, "--json", "--token", admin))["token"]
@@ -141,6 +140,16 @@ class Tools(Case):
         channel.basic_publish("in", "jobs", b"0")
         with self.refused(403):
             channel.queue_delete("jobs")
+
+    def test_no_command_gives_a_token_that_allows_more_than_its_user_had(self):
+        vhosts, users = [{"name": "/"}, {"name": "shop"}], [{"name": "app", "tags": []}]
+        for held, why in [
+            (permission("app", "^in$"), 'a token has no patterns such as "^in$"'),
+            (permission("app", ".*") | {"vhost": "/"}, 'would also cover vhost "shop"'),
+        ]:
+            told = Import.apply(self, SHOP | {"vhosts": vhosts, "users": users, "permissions": [held]})
+            self.assertIn(why, told)
+            self.assertNotIn("token create", told)
 
     def test_the_version_and_vhosts_as_far_as_the_token_covers_them(self):
         for vhost in ("shop", "other"):

@@ -80,17 +80,29 @@ impl Importer<'_> {
         if rights.is_empty() {
             return self.report.skip(&what, "they allow nothing");
         }
+        // No token may allow more than its user was allowed.
         if let Some((_, pattern)) = rights.iter().find(|(_, pattern)| !allows_all(pattern)) {
-            self.report.lose(&what, format!("a token has no patterns such as {pattern:?}; the one below covers the whole vhost"));
+            let why =
+                format!("a token has no patterns such as {pattern:?}; create one with a --prefix");
+            return self.report.lose(&what, why);
         }
-        let is_own = |other: &str| {
-            export.permissions.iter().any(|of| of.entry.user == *user && self.vhost(of) == other)
+        let allows_as_much = |other: &str| {
+            let mut own = export.permissions.iter().filter(|held| held.entry.user == *user);
+            own.find(|held| self.vhost(held) == other).is_some_and(|held| {
+                let Permission { configure: c, write: w, read: r, .. } = &held.entry;
+                [(configure, c), (write, w), (read, r)]
+                    .iter()
+                    .all(|(here, there)| !allows_all(here) || allows_all(there))
+            })
         };
-        let mut others = export.vhosts.iter().filter_map(|of| of["name"].as_str());
-        if let Some(other) = others
-            .find(|of| super::prefix(of).is_ok_and(|of| of.starts_with(&prefix)) && !is_own(of))
-        {
-            self.report.lose(&what, format!("the token below also covers vhost {other:?}"));
+        let is_inside =
+            |other: &&str| super::prefix(other).is_ok_and(|inner| inner.starts_with(&prefix));
+        let others = export.vhosts.iter().filter_map(|other| other["name"].as_str());
+        if let Some(other) = others.filter(is_inside).find(|other| !allows_as_much(other)) {
+            let why = format!(
+                "a token for it would also cover vhost {other:?}; give this user's queues a vhost with a name of its own"
+            );
+            return self.report.lose(&what, why);
         }
         let rights = rights.into_iter().map(|(right, _)| right).collect();
         self.report.tokens.push(Token { user: user.clone(), rights, prefix });
