@@ -12,7 +12,7 @@ use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
-use plimsoll_broker_core::api::{FaultKind, Overflow, QueueConfig};
+use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow, QueueConfig};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
@@ -195,22 +195,16 @@ impl Channel {
         }
     }
 
-    /// How many messages are ready.
+    /// How many messages are ready. AMQP has no number for "unknown", so a queue that cannot be read is an error.
     pub(super) async fn ready(&mut self, name: &QueueName) -> Result<u64, Exception> {
-        match self.link.queues.ready_in_memory(name).await? {
-            Some(ready) => Ok(ready),
-            None => Ok(self.link.caller.show(name).await?.view.summary.counts.ready),
-        }
-    }
-
-    /// Delayed messages count, and dead ones that wait for their exchange.
-    async fn is_empty(&mut self, name: &QueueName) -> Result<bool, Exception> {
         if let Some(ready) = self.link.queues.ready_in_memory(name).await? {
-            return Ok(ready == 0);
+            return Ok(ready);
         }
-        let counts = self.link.caller.show(name).await?.view.summary.counts;
-        let has_letters = counts.dead > 0 && self.link.queues.has_letters(name);
-        Ok(counts.ready + counts.delayed == 0 && !has_letters)
+        let summary = self.link.caller.show(name).await?.view.summary;
+        summary.trouble.map_or(Ok(summary.counts.ready), |why| {
+            Err(PRECONDITION
+                .because(format_args!("queue {:?} is unavailable: {why}", name.as_str())))
+        })
     }
 
     pub(super) fn create_memory(
@@ -380,7 +374,7 @@ impl Channel {
 
     pub(super) async fn purge(&mut self, queue: &str) -> Result<u64, Exception> {
         let name = self.queue_name(queue)?;
-        self.link.caller.check(Operation::Manage, Some(&name))?;
+        self.link.caller.check(Operation::ManageQueue, Some(&name))?;
         self.link.check_exists(&name).await?;
         match self.link.queues.site(&name) {
             Site::Here(memory) => Ok(memory.purge(Dropped::Purged)),
@@ -399,7 +393,7 @@ impl Channel {
         if_empty: bool,
     ) -> Result<u64, Exception> {
         let (name, link) = (self.queue_name(queue)?, std::sync::Arc::clone(&self.link));
-        link.caller.check(Operation::Manage, Some(&name))?;
+        link.caller.check(Operation::ManageQueue, Some(&name))?;
         if !link.exists(&name).await? {
             return Ok(0);
         }
@@ -409,7 +403,7 @@ impl Channel {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} has consumers", name.as_str()))
             );
-        } else if if_empty && !self.is_empty(&name).await? {
+        } else if if_empty && link.queues.ready_in_memory(&name).await? > Some(0) {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} is not empty", name.as_str()))
             );
@@ -422,9 +416,21 @@ impl Channel {
         // Letters that a queue refuses do not hold it up, because a deletion must work on a full disk.
         let until = Instant::now() + RETRY_MAX;
         while link.queues.pass_on(&name).await == Letters::Moving && Instant::now() < until {}
-        link.queues.forget(&name);
-        self.disown(&name);
-        match link.caller.delete(&name, None).await {
+        // Dead messages count while they wait for their exchange.
+        let ignored = if link.queues.has_letters(&name) {
+            Ignored::InFlight
+        } else {
+            Ignored::InFlightAndDead
+        };
+        let deleted = match if_empty {
+            true => link.caller.delete_if_empty(&name, None, ignored).await,
+            false => link.caller.delete(&name, None).await,
+        };
+        if deleted.as_ref().err().is_none_or(is_no_queue) {
+            link.queues.forget(&name);
+            self.disown(&name);
+        }
+        match deleted {
             Ok((deleted, _)) => Ok(deleted.messages.ready),
             Err(error) if is_no_queue(&error) => Ok(0),
             Err(error) => Err(error.into()),

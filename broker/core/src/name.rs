@@ -102,3 +102,11 @@ impl fmt::Display for ConsumerName {
         f.pad(&self.0)
     }
 }
+
+/// Whether a character can command a terminal, end a line, or turn the direction of the text after it.
+#[doc(hidden)]
+#[must_use]
+pub fn is_disruptive(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}

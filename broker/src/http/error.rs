@@ -53,7 +53,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 36] = [
+    pub(super) const ALL: [Self; 37] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -73,6 +73,7 @@ impl Code {
         Self::Fault(FaultKind::RateLimited),
         Self::Fault(FaultKind::NoMessage),
         Self::Fault(FaultKind::MessageInFlight),
+        Self::Fault(FaultKind::NotEmpty),
         Self::NotFound,
         Self::MethodNotAllowed,
         Self::BadHost,
@@ -151,6 +152,7 @@ impl Code {
                     "There is no such message: it never existed, or is finished."
                 }
                 FaultKind::MessageInFlight => "The message is in flight. Nothing was done.",
+                FaultKind::NotEmpty => "The queue holds messages. Nothing was done.",
                 FaultKind::OtherSettings => {
                     "The queue has other settings, which `details.differs` names. `PATCH` changes them."
                 }
@@ -231,6 +233,7 @@ const fn status(kind: FaultKind) -> u16 {
         FaultKind::Name | FaultKind::Invalid | FaultKind::HeadersTooLarge => 400,
         FaultKind::NoQueue | FaultKind::NoMessage | FaultKind::NoThrottle => 404,
         FaultKind::MessageInFlight
+        | FaultKind::NotEmpty
         | FaultKind::OtherSettings
         | FaultKind::KeyReused
         | FaultKind::ThrottleConflict => 409,

@@ -25,9 +25,9 @@ pub type Reply = Pin<Box<dyn Future<Output = Response<Bytes>> + Send>>;
 /// it replaces the viewer's.
 pub type Api = Arc<dyn Fn(Request<Bytes>) -> Reply + Send + Sync>;
 
-/// The headers that say who asks, and from where.
-const OF_VIEWER: [&str; 6] =
-    ["authorization", "cookie", "origin", "sec-fetch-site", "x-forwarded-for", "x-forwarded-proto"];
+/// The headers that say who asks and from where, beside those of a proxy.
+const OF_VIEWER: [&str; 5] =
+    ["authorization", "cookie", "origin", "sec-fetch-site", "x-forwarded-proto"];
 
 /// See [`Listener::with_pages`](super::Listener::with_pages).
 #[derive(Clone)]
@@ -110,7 +110,8 @@ pub(super) fn respond<'a>(
     let (peer, link, id) = (Arc::clone(peer), Arc::clone(link), id.to_owned());
     Box::pin(async move {
         let (front, mut headers) = (entry.started().await?, HeaderMap::new());
-        for name in OF_VIEWER.map(HeaderName::from_static) {
+        for name in OF_VIEWER.into_iter().chain(super::gate::OF_PROXY).map(HeaderName::from_static)
+        {
             for value in parts.headers.get_all(&name) {
                 headers.append(&name, value.clone());
             }

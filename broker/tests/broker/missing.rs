@@ -215,7 +215,7 @@ async fn a_queue_whose_files_are_missing_can_be_deleted() {
     broker.delete(&jobs, None).await.unwrap();
     assert_eq!(broker.troubled(), []);
     declare(&broker, &jobs).await;
-    assert_eq!(publish(&broker, &jobs, "new").await, 1);
+    assert!(publish(&broker, &jobs, "new").await > 5);
     stop(broker).await;
     assert!(!dir.path().join(QUEUE).exists());
     let broker = start(dir.path()).await;

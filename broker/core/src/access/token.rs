@@ -73,6 +73,11 @@ impl Grant {
         queue.starts_with(&self.prefix)
     }
 
+    /// The tenant whose messages alone it may see and touch. Workers serve all tenants.
+    pub(crate) fn confined_to(&self) -> Option<&str> {
+        self.tenant.as_deref().filter(|_| !self.has(Right::Consume))
+    }
+
     pub(crate) fn covers_all(&self) -> bool {
         self.prefix.is_empty()
     }

@@ -182,6 +182,9 @@ pub enum Fault {
         /// All its members were stored.
         is_complete: bool,
     },
+    /// A queue that was to be deleted only if it is empty. 409.
+    #[error("queue {:?} is not empty", .0.as_str())]
+    NotEmpty(QueueName),
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -225,6 +228,8 @@ pub enum FaultKind {
     ThrottlesFull,
     /// See [`Fault::RateLimited`].
     RateLimited,
+    /// See [`Fault::NotEmpty`].
+    NotEmpty,
 }
 
 impl Fault {
@@ -267,6 +272,7 @@ impl Fault {
             Self::ThrottleConflict(_) => FaultKind::ThrottleConflict,
             Self::ThrottlesFull(_) => FaultKind::ThrottlesFull,
             Self::RateLimited(_) => FaultKind::RateLimited,
+            Self::NotEmpty(_) => FaultKind::NotEmpty,
         }
     }
 }
@@ -296,6 +302,7 @@ impl FaultKind {
             Self::Name | Self::Invalid | Self::HeadersTooLarge => 400,
             Self::NoQueue | Self::NoMessage | Self::NoThrottle => 404,
             Self::MessageInFlight
+            | Self::NotEmpty
             | Self::OtherSettings
             | Self::KeyReused
             | Self::ThrottleConflict => 409,
@@ -316,6 +323,7 @@ impl FaultKind {
             Self::NoQueue => "QUEUE_NOT_FOUND",
             Self::NoMessage => "MESSAGE_NOT_FOUND",
             Self::MessageInFlight => "MESSAGE_IN_FLIGHT",
+            Self::NotEmpty => "QUEUE_NOT_EMPTY",
             Self::OtherSettings => "QUEUE_EXISTS",
             Self::OtherRevision => "REVISION_MISMATCH",
             Self::KeyReused => "IDEMPOTENCY_KEY_REUSED",

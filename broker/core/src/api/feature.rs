@@ -15,6 +15,8 @@ pub enum Feature {
     Balances,
     Debounce,
     DelayHeader,
+    /// A queue may begin with another id than 1.
+    FirstIds,
     Groups,
     KeyConcurrency,
     LargeMessages,
@@ -80,7 +82,7 @@ impl Feature {
             | Self::TenantPartitions
             | Self::TransferConflicts
             | Self::WebhookOptions => 3,
-            Self::Balances => 4,
+            Self::Balances | Self::FirstIds => 4,
             #[cfg(test)]
             Self::Trial => plimsoll_cluster::meta::FORMAT + 1,
         }

@@ -57,9 +57,9 @@ pub use label::Label;
 pub(crate) use label::label;
 pub use message::{Cancelled, MessageState, MessageView};
 pub use queue::{
-    Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, OrderingKeyMissing,
-    Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, Restoring, SettingsError,
-    Waits, WhenDuplicate,
+    Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, Ignored,
+    OrderingKeyMissing, Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView,
+    Restoring, SettingsError, Waits, WhenDuplicate,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
 #[doc(hidden)]

@@ -19,8 +19,8 @@ pub struct QueueSettings {
     pub max_attempts: u32,
     /// How long a message is leased if the receiver does not say, in milliseconds, 100 to 43,200,000.
     pub lease_ms: u64,
-    /// A publish without a delay is refused when this many messages are ready, in flight or being stored, unless its tenant
-    /// has less than its share of that. 0 for no limit.
+    /// A publish without a delay is refused when this many messages are ready, in flight or being stored, unless its tenant or
+    /// fairness key has less than its share of that. 0 for no limit.
     pub max_queue_depth: u64,
     /// A publish with a delay is refused when this many messages are delayed, including retries. 0 for no
     /// limit.
@@ -62,8 +62,8 @@ pub struct QueueSettings {
     /// How long the outcome of a finished message is kept, with the result of its ack, in milliseconds, at most 31,536,000,000
     /// (365 days). 0 keeps none.
     pub result_retention_ms: u64,
-    /// Whether tenants take turns at delivery, and each has a share of `max_queue_depth`. Not in a queue with an `ordering_key`. A
-    /// change counts for new messages only.
+    /// Whether tenants take turns at delivery, and tenants and fairness keys have shares of `max_queue_depth`. In a queue with an
+    /// `ordering_key`, only the keys do. A change counts for new messages only.
     pub tenant_fairness: bool,
     /// Whether a named consumer gets fewer messages at once after nacks and leases that ran out, until it acknowledges again.
     pub adaptive_prefetch: bool,
@@ -355,6 +355,28 @@ pub enum Declared {
 pub struct Deleted {
     /// What it held.
     pub messages: Counts,
+}
+
+/// The messages that an empty queue may still hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Ignored {
+    /// None.
+    Nothing,
+    /// Those in flight.
+    InFlight,
+    /// Those in flight, and dead ones.
+    InFlightAndDead,
+}
+
+impl Ignored {
+    pub(crate) const fn count_others(self, counts: &Counts) -> u64 {
+        match self {
+            Self::Nothing => counts.stored() + counts.dead,
+            Self::InFlight => counts.ready + counts.delayed + counts.dead,
+            Self::InFlightAndDead => counts.ready + counts.delayed,
+        }
+    }
 }
 
 /// The result of a purge.

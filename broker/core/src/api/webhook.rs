@@ -60,7 +60,7 @@ pub(crate) enum WebhookKey {
 }
 
 const fn per_second() -> u32 {
-    100
+    1_000_000
 }
 
 const fn tolerance_ms() -> u64 {
@@ -133,6 +133,13 @@ impl Webhook {
     pub(crate) fn tenant(&self) -> Option<String> {
         let by = self.set_by.as_ref()?;
         Some(by.tenant.clone().unwrap_or_else(|| format!("token:{:016x}", by.token)))
+    }
+
+    /// Before 0.5.0 the default rate was 100. A declaration that names no rate does not conflict with that.
+    pub(crate) const fn keep_earlier_rate(&mut self, now: &Self) {
+        if self.per_second == per_second() && now.per_second == 100 {
+            self.per_second = now.per_second;
+        }
     }
 
     /// What it has that earlier versions cannot read.

@@ -1,7 +1,7 @@
 //! This node's figures of job names, and the workers of the queues that it leads.
 
 use super::{Broker, owners};
-use crate::access::{Grant, Right};
+use crate::access::Grant;
 use crate::activity::Listed;
 use crate::api::{QueueId, Worker};
 use crate::owner::Command;
@@ -15,23 +15,26 @@ use tokio::time::timeout;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Broker {
-    /// In a queue that several tenants share, a tenant sees job names and workers only if it may read the messages anyway.
-    fn shows_jobs(&self, grant: &Grant, queue: &str) -> bool {
-        let may_read = grant.tenant.is_none() || grant.has(Right::Consume);
-        grant.covers(queue) && (may_read || !self.inner.registry.tenancy.is_shared(queue))
+    /// Whether a token may see what belongs to others in a queue: messages, job names, workers and throttles.
+    pub(crate) fn shows_all(&self, grant: &Grant, queue: &str) -> bool {
+        grant.covers(queue) && self.tenancy().shows_all(grant.confined_to(), queue)
+    }
+
+    pub(crate) fn tenancy(&self) -> &Arc<crate::share::Tenancy> {
+        &self.inner.registry.tenancy
     }
 
     /// The records that a token may see.
     pub(crate) fn job_records(&self, grant: &Grant) -> Vec<Listed> {
         let mut all = lock(&self.inner.registry.jobs).all();
-        all.retain(|listed| self.shows_jobs(grant, &listed.0));
+        all.retain(|listed| self.shows_all(grant, &listed.0));
         all
     }
 
     /// The workers that a token may see, in one queue or in all. Each shard lists a worker by itself.
     pub(crate) async fn workers(&self, grant: &Grant, only: Option<&str>) -> Vec<Worker> {
         let queues = self.inner.registry.all().into_iter().filter(|(name, _)| {
-            only.is_none_or(|only| only == name.as_str()) && self.shows_jobs(grant, name.as_str())
+            only.is_none_or(|only| only == name.as_str()) && self.shows_all(grant, name.as_str())
         });
         let queues: Arc<[QueueId]> = queues.map(|(_, listed)| listed.id).collect();
         let asked = self.inner.owners.all.iter().map(|owner| {

@@ -46,8 +46,14 @@ impl Broker {
         self.is_large(message.payload.len() as u64) || long_envelope(message).is_some()
     }
 
-    /// Refuses a large payload before it is read. The queue's shard checks its own disk again.
-    pub(crate) async fn check_large(&self, len: u64, passes_hard: bool) -> Result<(), Fault> {
+    /// Refuses a large payload before it is read. The queue's shard checks its own disk again. `is_stored_here` is false if this node
+    /// only forwards it.
+    pub(crate) async fn check_large(
+        &self,
+        len: u64,
+        passes_hard: bool,
+        is_stored_here: bool,
+    ) -> Result<(), Fault> {
         self.check_storable(len).await?;
         self.on_any_disk(|node| match node.pressure().memory.level {
             level @ (Level::Hard | Level::Reserve) => {
@@ -55,7 +61,8 @@ impl Broker {
                     (Duration::from_secs(1), "memory is too short for a large message");
                 Err(Limited::new(LimitReason::Memory, WriteClass::Publish, level, wait, why).into())
             }
-            _ => check_room(node, len, passes_hard),
+            _ if is_stored_here => check_room(node, len, passes_hard),
+            _ => Ok(()),
         })
     }
 

@@ -51,14 +51,15 @@ impl Broker {
         &self.inner.settings.limiter
     }
 
-    /// For each message, whether it repeats a known idempotency key.
+    /// For each message of one tenant, whether it repeats a known idempotency key.
     pub(crate) async fn repeats(
         &self,
         name: &QueueName,
         messages: &[NewMessage],
     ) -> Result<Vec<bool>, Fault> {
         let keys = messages.iter().map(|message| message.key.clone()).collect();
-        self.look(name, |queue, answer| Command::KnowsKeys(queue, keys, answer)).await
+        let publisher = self.inner.digests.publisher(messages.first().and_then(NewMessage::owner));
+        self.look(name, |queue, answer| Command::KnowsKeys(queue, publisher, keys, answer)).await
     }
 
     /// The rates in force.

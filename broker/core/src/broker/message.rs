@@ -57,6 +57,20 @@ impl Broker {
         self.or_missing(name, found).await
     }
 
+    /// The same without a large payload, for a token that may be confined to a tenant.
+    pub(crate) async fn find_message_for(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+        viewer: Option<&str>,
+    ) -> Result<(MessageView, bool), Fault> {
+        let (view, is_over) = self.find_message(name, seq, Some(0)).await?;
+        if !self.tenancy().shows(viewer, name.as_str(), view.message.content.owner()) {
+            return Err(Fault::NoMessage { queue: name.clone(), seq });
+        }
+        Ok((view, is_over))
+    }
+
     /// Deletes a message that is ready, delayed or dead. Its idempotency key counts on for its five minutes, so that a late retry
     /// of its publish does not bring it back. Goes on when the caller leaves.
     ///

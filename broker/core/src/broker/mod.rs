@@ -400,7 +400,7 @@ impl Broker {
     /// # Errors
     /// No such queue, another revision, or of storage.
     pub async fn delete(&self, name: &QueueName, if_match: Option<u64>) -> Result<Deleted, Fault> {
-        self.delete_here(name, if_match, false).await
+        self.delete_here(name, if_match, false, None).await
     }
 
     /// The same. With `as_owner`, a node of a cluster refuses unless it owns the queue. So no other owner can miss the deletion.
@@ -409,9 +409,10 @@ impl Broker {
         name: &'a QueueName,
         if_match: Option<u64>,
         as_owner: bool,
+        if_empty: Option<crate::api::Ignored>,
     ) -> Boxed<'a, Result<Deleted, Fault>> {
         let name = name.clone();
-        self.change(move |store| store.delete(name.clone(), if_match, as_owner))
+        self.change(move |store| store.delete(name.clone(), if_match, as_owner, if_empty))
     }
 
     /// At most `max` queues by name after `after`. Reads memory only and never waits.

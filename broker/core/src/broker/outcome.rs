@@ -9,7 +9,10 @@ use crate::owner::Command;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long an ack waits for its result to be written. The disk may hang.
+const RESULT_WAIT: Duration = Duration::from_secs(5);
 
 /// What is kept of finished and failed messages.
 #[derive(Debug)]
@@ -45,7 +48,7 @@ pub enum Standing {
 }
 
 impl Broker {
-    /// Acknowledges a delivery with a result, which is JSON. Also says whether the message has a result now.
+    /// Acknowledges a delivery with a result, which is JSON. Also says whether the message now has a result that is durable.
     ///
     /// # Errors
     /// As [`Broker::settle`], and a result that is too large.
@@ -67,6 +70,9 @@ impl Broker {
         let ack = |queue, answer| Command::AckWithResult(queue, receipt, result.into(), answer);
         let settled = self.checked(name, self.ask(name, ack).await?).await?;
         let outcomes = &self.inner.results.outcomes;
+        if let Some(id) = &delivery {
+            let _ = timeout(RESULT_WAIT, outcomes.write_now(queue, id.seq)).await;
+        }
         match delivery
             .filter(|id| !outcomes.is_only_in_memory(queue, id.seq))
             .map(|id| outcomes.kept(queue, id.seq))
@@ -77,7 +83,7 @@ impl Broker {
         }
     }
 
-    /// Where a message stands. Waits for it to finish, at most so long.
+    /// Where a message stands. Waits for it to finish, at most so long. `viewer` is the tenant that the asker is confined to.
     ///
     /// # Errors
     /// No such queue, [`Fault::NoMessage`] if nothing is known of it any more, or of storage.
@@ -86,13 +92,14 @@ impl Broker {
         name: &QueueName,
         seq: Seq,
         wait: Duration,
+        viewer: Option<&str>,
     ) -> Result<Standing, Fault> {
         let until = Instant::now() + wait;
         let queue = self.inner.registry.find(name)?.id;
         loop {
             // Before the look, so that an end between the two is not missed.
             let waiter = self.inner.results.outcomes.watch(queue, seq);
-            let expires_ms = match self.standing_now(name, queue, seq).await? {
+            let expires_ms = match self.standing_now(name, queue, seq, viewer).await? {
                 Standing::Open { expires_ms, .. } if Instant::now() < until => expires_ms,
                 standing => return Ok(standing),
             };
@@ -110,8 +117,9 @@ impl Broker {
         &self,
         name: &QueueName,
         seq: Seq,
+        viewer: Option<&str>,
     ) -> Result<Option<String>, Fault> {
-        match self.find_message(name, seq, Some(0)).await {
+        match self.find_message_for(name, seq, viewer).await {
             Err(Fault::NoMessage { .. }) => Ok(None),
             found => Ok(found?.0.error),
         }
@@ -122,19 +130,37 @@ impl Broker {
         name: &QueueName,
         queue: QueueId,
         seq: Seq,
+        viewer: Option<&str>,
     ) -> Result<Standing, Fault> {
-        let outcomes = &self.inner.results.outcomes;
+        let (outcomes, tenancy) = (&self.inner.results.outcomes, self.tenancy());
+        let missing = || Fault::NoMessage { queue: name.clone(), seq };
+        // Of a finished message, only its excerpt says whose it was.
+        let of_anybody = |outcome| match tenancy.shows_all(viewer, name.as_str()) {
+            true => outcome,
+            false => Outcome { consumer: None, error: None, ..outcome },
+        };
         let kept = || {
-            let (Entry { outcome, result, .. }, left_ms) = outcomes.kept(queue, seq)?;
-            Ok(Standing::Finished { outcome, result, left_ms: Some(left_ms) })
+            let (Entry { outcome, result, excerpt, .. }, left_ms) = outcomes.kept(queue, seq)?;
+            let owner = excerpt.as_ref().and_then(|excerpt| excerpt.tenant.as_deref());
+            let (outcome, result) = match tenancy.shows(viewer, name.as_str(), owner) {
+                true => (outcome, result),
+                false if excerpt.is_none() => (of_anybody(outcome), None),
+                false => return Ok(Err(missing())),
+            };
+            Ok(Ok(Standing::Finished { outcome, result, left_ms: Some(left_ms) }))
         };
         if let Ok(known) = kept() {
             if self.cluster().is_some() {
                 self.look(name, Command::WhenDurable).await?;
             }
-            return Ok(known);
+            return known;
         }
         let in_queue = match self.find_message(name, seq, Some(0)).await {
+            Ok((view, _))
+                if !tenancy.shows(viewer, name.as_str(), view.message.content.owner()) =>
+            {
+                return Err(missing());
+            }
             Ok((view, is_over)) => match ended(queue, &view, is_over) {
                 Some(outcome) => Some(outcome),
                 None => {
@@ -152,13 +178,13 @@ impl Broker {
             let outcome = match (in_queue, outcomes.listed(queue, seq)) {
                 // Only the list knows the consumer, and only the queue an error of an earlier attempt.
                 (Some(outcome), Some(listed)) => Outcome { consumer: listed.consumer, ..outcome },
-                (outcome, listed) => outcome.or(listed)?,
+                (outcome, listed) => outcome.or(listed.map(of_anybody))?,
             };
             Some(Standing::Finished { outcome, result: None, left_ms: None })
         };
-        kept().or_else(|missing| match missing {
+        kept().unwrap_or_else(|why| match why {
             Missing::Unread if !is_in_queue => Err(unread()),
-            _ => unkept().ok_or_else(|| Fault::NoMessage { queue: name.clone(), seq }),
+            _ => unkept().ok_or_else(missing),
         })
     }
 }

@@ -139,8 +139,11 @@ impl Broker {
         queue: &QueueName,
         selection: ScheduleSelection,
         of_shard: bool,
+        viewer: Option<&str>,
     ) -> Result<Vec<Shown>, Fault> {
-        let list = |id, to| Command::Schedule(id, ScheduleCommand::List(selection, of_shard, to));
+        let viewer = viewer.map(str::to_owned);
+        let list =
+            |id, to| Command::Schedule(id, ScheduleCommand::List(selection, of_shard, viewer, to));
         self.look(queue, list).await
     }
 

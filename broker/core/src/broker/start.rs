@@ -467,7 +467,7 @@ pub(super) async fn start(
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
     let large = Arc::new(super::large::limits(&nodes, &options, &memory));
     registry.set_older_nodes(cluster.is_some());
-    registry.omits_balances.store(cluster.is_some(), std::sync::atomic::Ordering::Relaxed);
+    registry.awaits_format_4.store(cluster.is_some(), std::sync::atomic::Ordering::Relaxed);
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;

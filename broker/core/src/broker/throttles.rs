@@ -2,6 +2,7 @@
 
 use super::cluster::lending::{LENDER, Lending, ask, waits_for};
 use super::{Broker, Received, check_receipts, in_time, owners};
+use crate::access::Grant;
 use crate::api::{
     ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, Feature, HOLD_MAX, HoldScope,
     Limit, NoMessages, QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
@@ -167,19 +168,26 @@ impl Broker {
     /// The declared throttles, by name. Reads memory only.
     #[must_use]
     pub fn throttles(&self) -> Vec<ThrottleView> {
-        self.throttles_within("")
-    }
-
-    /// The same, of throttles and queues whose names have this prefix.
-    pub(crate) fn throttles_within(&self, prefix: &str) -> Vec<ThrottleView> {
         let mut all = Vec::new();
         for counter in self.counters() {
             let names = self.counted(&counter, |ledger, _| ledger.names());
-            let names = names.keys().filter(|name| name.starts_with(prefix));
-            all.extend(names.filter_map(|name| self.throttle_view(&counter, name, prefix)));
+            all.extend(names.keys().filter_map(|name| self.throttle_view(&counter, name)));
         }
         all.sort_by(|one, other| one.active.throttle.name.cmp(&other.active.throttle.name));
         all
+    }
+
+    /// Those whose counts a token may see.
+    pub(crate) fn throttles_for(&self, grant: &Grant) -> Vec<ThrottleView> {
+        let mut all = self.throttles();
+        all.retain(|view| self.shows_throttle(grant, view));
+        all
+    }
+
+    /// A throttle's counts add up all its queues.
+    pub(crate) fn shows_throttle(&self, grant: &Grant, view: &ThrottleView) -> bool {
+        grant.covers(&view.active.throttle.name)
+            && view.queues.iter().all(|queue| self.shows_all(grant, queue))
     }
 
     /// Those of this node.
@@ -211,9 +219,8 @@ impl Broker {
         read(&lender.ledger, now)
     }
 
-    fn throttle_view(&self, counter: &Counter, name: &str, prefix: &str) -> Option<ThrottleView> {
+    fn throttle_view(&self, counter: &Counter, name: &str) -> Option<ThrottleView> {
         let mut view = self.counted(counter, |ledger, now| ledger.view(name, now))?;
-        view.queues.retain(|queue| queue.starts_with(prefix));
         view.partial = counter.as_ref().and_then(|of| of.missing(name)).unwrap_or_default();
         Some(view)
     }
@@ -223,19 +230,8 @@ impl Broker {
     /// # Errors
     /// [`Fault::NoThrottle`].
     pub async fn throttle(&self, name: &str, top: usize) -> Result<ThrottleView, Fault> {
-        self.throttle_within(name, top, "").await
-    }
-
-    /// The same without the names and keys of queues that lack this prefix.
-    pub(crate) async fn throttle_within(
-        &self,
-        name: &str,
-        top: usize,
-        prefix: &str,
-    ) -> Result<ThrottleView, Fault> {
         let counter = &self.counter(name).await?;
         let (throttle, mut queues) = self.find_throttle(counter, name, &[])?;
-        queues.retain(|queue| queue.as_str().starts_with(prefix));
         // Keys are read only for the fullest buckets, and which those are only the sums over all queues show.
         let (all, mut partial) = self.waiting(counter, &queues, Select::All(name.into())).await?;
         let mut sums: BTreeMap<_, _> =
@@ -251,7 +247,7 @@ impl Broker {
         sums.truncate(top.max(usize::from(throttle.key.is_empty())));
         let bucket = |(key, waiting)| self.bucket_view(counter, name, key, waiting);
         let top_buckets = Some(sums.into_iter().map(bucket).collect());
-        let view = self.throttle_view(counter, name, prefix);
+        let view = self.throttle_view(counter, name);
         let view = view.ok_or_else(|| Fault::NoThrottle(name.into()))?;
         partial.extend(silent.iter().chain(&view.partial));
         partial.sort_unstable();

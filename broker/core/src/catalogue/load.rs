@@ -174,6 +174,7 @@ impl Compaction {
             return Err(Misfit(format!("the next queue's number, {}, is in use", self.next_id)));
         }
         self.catalogue.next_id = self.next_id;
+        self.catalogue.deleted.0.take_if(|_| self.next_id.0 - 1 > queues);
         Ok(self.catalogue)
     }
 }

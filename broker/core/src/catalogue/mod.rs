@@ -46,6 +46,26 @@ const COMPACT_AFTER: u64 = 1_000;
 #[error("{0}")]
 pub struct Misfit(String);
 
+/// The names of deleted queues. None if it may be any name, as after a compaction.
+#[derive(Clone, Debug, Eq)]
+struct Deleted(Option<BTreeSet<QueueName>>);
+
+impl Deleted {
+    const NAMES_MAX: usize = 1_000;
+
+    fn add(&mut self, name: &QueueName) {
+        self.0.iter_mut().for_each(|names| _ = names.insert(name.clone()));
+        self.0.take_if(|names| names.len() > Self::NAMES_MAX);
+    }
+}
+
+/// A compaction does not store them, and still stands for the same catalogue.
+impl PartialEq for Deleted {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// All queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Catalogue {
@@ -59,6 +79,7 @@ pub struct Catalogue {
     /// Of the queues that a later version gave settings which are not known here: these, as they were written.
     newer: BTreeMap<QueueId, Newer>,
     next_id: QueueId,
+    deleted: Deleted,
     admin: Admin,
     topology: Topology,
 }
@@ -91,6 +112,7 @@ impl Catalogue {
             senders,
             newer,
             next_id: QueueId(1),
+            deleted: Deleted(Some(BTreeSet::new())),
             admin,
             topology,
         })
@@ -198,6 +220,11 @@ impl Catalogue {
         self.next_id
     }
 
+    /// Whether an earlier queue may have had this name.
+    pub(crate) fn may_have_deleted(&self, name: &QueueName) -> bool {
+        self.deleted.0.as_ref().is_none_or(|names| names.contains(name))
+    }
+
     /// The shard of its directory that a queue belongs to.
     #[must_use]
     pub const fn shard(&self, queue: QueueId) -> u8 {
@@ -211,7 +238,7 @@ impl Catalogue {
     pub fn apply(&mut self, record: &Record) -> Result<(), Misfit> {
         let (record, newer) = record.parts();
         match record {
-            Record::Declare { id, name, settings, revision, at_ms } => {
+            Record::Declare { id, name, settings, revision, at_ms, first_id } => {
                 let at_ms = *at_ms;
                 let created_ms = self.get_id(*id).map_or(at_ms, |queue| queue.created_ms);
                 let meta = QueueMeta {
@@ -221,6 +248,7 @@ impl Catalogue {
                     revision: *revision,
                     created_ms,
                     changed_ms: at_ms,
+                    first_id: self.get_id(*id).map_or(*first_id, |queue| queue.first_id),
                 };
                 self.set(QueueEntry::new(meta, newer)?)?;
                 self.newer.extend(newer.filter(|of| of.has_unknown()).map(|of| (*id, of.clone())));
@@ -230,6 +258,7 @@ impl Catalogue {
                 self.newer.remove(id);
                 let name = self.names.remove(id);
                 name.iter().for_each(|name| drop(self.topology.delete_queue(name, false)));
+                name.iter().for_each(|name| self.deleted.add(name));
                 let gone = name.and_then(|name| self.take(&name));
                 gone.map(|_| ()).ok_or_else(|| Misfit(format!("there is no queue {id} to delete")))
             }

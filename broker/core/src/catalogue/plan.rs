@@ -172,8 +172,15 @@ fn declare(
     revision: u64,
     at_ms: u64,
 ) -> Record {
-    Record::Declare { id, name: name.clone(), settings: settings.base.clone(), revision, at_ms }
-        .with(Newer::of(settings))
+    Record::Declare {
+        id,
+        name: name.clone(),
+        settings: settings.base.clone(),
+        revision,
+        at_ms,
+        first_id: None,
+    }
+    .with(Newer::of(settings))
 }
 
 fn invalid(said: String) -> Fault {

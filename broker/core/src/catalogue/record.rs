@@ -1,7 +1,7 @@
 //! The catalogue's records: one JSON object each, on one line, so that `plimsoll read` shows them as they are.
 
 use super::{AdminChange, Misfit};
-use crate::api::{ExtraSettings, QueueConfig, QueueId, QueueSettings, is_default};
+use crate::api::{ExtraSettings, QueueConfig, QueueId, QueueSettings, Seq, is_default};
 use crate::name::QueueName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value};
@@ -81,6 +81,15 @@ pub struct QueueMeta {
     pub created_ms: u64,
     /// When it got these settings, Unix milliseconds.
     pub changed_ms: u64,
+    /// The id of its first message, if that is not 1. It is above the ids of all earlier queues of its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<u64>,
+}
+
+impl QueueMeta {
+    pub(crate) fn first_seq(&self) -> Seq {
+        Seq(self.first_id.unwrap_or(1))
+    }
 }
 
 /// A queue with all its settings.
@@ -159,6 +168,8 @@ pub enum Record {
         revision: u64,
         /// Unix milliseconds.
         at_ms: u64,
+        /// See [`QueueMeta::first_id`]. Only a new queue has it.
+        first_id: Option<u64>,
     },
     /// A queue is gone, with all that it holds.
     Delete {
@@ -244,6 +255,8 @@ enum Line {
         settings: Map<String, Value>,
         revision: u64,
         at_ms: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        first_id: Option<u64>,
     },
     Delete {
         v: u64,
@@ -286,6 +299,8 @@ struct QueueLine {
     revision: u64,
     created_ms: u64,
     changed_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_id: Option<u64>,
 }
 
 /// Of a record, nothing but its version: looked at first, as all else depends on it.
@@ -306,16 +321,18 @@ impl Record {
         let v = VERSION;
         match self.clone() {
             Self::Format(format) => Line::Format { v, format },
-            Self::Declare { id, name, settings, revision, at_ms } => {
+            Self::Declare { id, name, settings, revision, at_ms, first_id } => {
                 let settings = declared(&settings.into());
-                Line::Declare { v, id, name, settings, revision, at_ms }
+                Line::Declare { v, id, name, settings, revision, at_ms, first_id }
             }
             Self::Delete { id, at_ms } => Line::Delete { v, id, at_ms },
             Self::Begin { format, next_id } => Line::Begin { v, format, next_id },
             Self::Queue(queue) => {
-                let QueueMeta { id, name, settings, revision, created_ms, changed_ms } = queue;
+                let QueueMeta { id, name, settings, revision, created_ms, changed_ms, first_id } =
+                    queue;
                 let settings = declared(&settings.into());
-                let queue = QueueLine { id, name, settings, revision, created_ms, changed_ms };
+                let queue =
+                    QueueLine { id, name, settings, revision, created_ms, changed_ms, first_id };
                 Line::Queue { v, queue }
             }
             Self::Admin(change) => Line::Admin { v, change },
@@ -347,16 +364,18 @@ impl Record {
         let line = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         Ok(match line {
             Line::Format { format, .. } => Self::Format(format),
-            Line::Declare { id, name, settings, revision, at_ms, .. } => {
+            Line::Declare { id, name, settings, revision, at_ms, first_id, .. } => {
                 let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
-                Self::Declare { id, name, settings, revision, at_ms }.with(newer)
+                Self::Declare { id, name, settings, revision, at_ms, first_id }.with(newer)
             }
             Line::Delete { id, at_ms, .. } => Self::Delete { id, at_ms },
             Line::Begin { format, next_id, .. } => Self::Begin { format, next_id },
             Line::Queue { queue, .. } => {
-                let QueueLine { id, name, settings, revision, created_ms, changed_ms } = queue;
+                let QueueLine { id, name, settings, revision, created_ms, changed_ms, first_id } =
+                    queue;
                 let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
-                let queue = QueueMeta { id, name, settings, revision, created_ms, changed_ms };
+                let queue =
+                    QueueMeta { id, name, settings, revision, created_ms, changed_ms, first_id };
                 Self::Queue(queue).with(newer)
             }
             Line::Admin { change, .. } => Self::Admin(change),
@@ -372,6 +391,14 @@ impl Record {
                 1 + super::admin::weight(rates)
             }
             _ => 1,
+        }
+    }
+
+    pub(crate) fn set_first_id(&mut self, id: Option<u64>) {
+        match self {
+            Self::Declare { first_id, .. } => *first_id = id,
+            Self::Newer(record, _) => record.set_first_id(id),
+            _ => {}
         }
     }
 

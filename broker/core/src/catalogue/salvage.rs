@@ -15,9 +15,16 @@ impl Catalogue {
             match known.clone() {
                 Record::Format(format) | Record::Begin { format, .. } => all.format = format,
                 Record::Queue(meta) => all.force(QueueEntry::new(meta, newer).ok()?),
-                Record::Declare { id, name, settings, revision, at_ms: changed_ms } => {
-                    let meta =
-                        QueueMeta { id, name, settings, revision, created_ms: 0, changed_ms };
+                Record::Declare { id, name, settings, revision, at_ms: changed_ms, first_id } => {
+                    let meta = QueueMeta {
+                        id,
+                        name,
+                        settings,
+                        revision,
+                        created_ms: 0,
+                        changed_ms,
+                        first_id,
+                    };
                     all.force(QueueEntry::new(meta, newer).ok()?);
                 }
                 Record::Carried(change) => drop(all.apply(&Record::Admin(change))),
@@ -40,6 +47,7 @@ impl Catalogue {
             revision: 1,
             created_ms: 0,
             changed_ms: 0,
+            first_id: None,
         };
         self.force(QueueEntry::new(meta, None).ok()?);
         Some(name)

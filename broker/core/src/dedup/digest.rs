@@ -3,6 +3,7 @@
 use crate::api::{NewMessage, QueueId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::hash::Hasher;
+use std::num::NonZeroU16;
 
 /// What is hashed begins with these, so that no two uses of the key meet.
 const KEY: &[u8; 8] = b"idemkey1";
@@ -15,6 +16,32 @@ fn is_trace(name: &str) -> bool {
     ["traceparent", "tracestate", "baggage", "plimsoll-typed", crate::api::group::FIRST_ID]
         .iter()
         .any(|of| name.eq_ignore_ascii_case(of))
+}
+
+/// The hash of a message's tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Publisher(pub(super) u128);
+
+impl Publisher {
+    pub(crate) const NONE: Self = Self(0);
+
+    pub(super) fn tag(self) -> super::Tag {
+        let [low, high, ..] = self.0.to_le_bytes();
+        NonZeroU16::new(u16::from_le_bytes([low, high]).max(1)).filter(|_| self != Self::NONE)
+    }
+}
+
+/// An idempotency key. Each tenant has its own.
+#[derive(Clone, Copy, Debug)]
+pub struct Key<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) publisher: Publisher,
+}
+
+impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Key<'a> {
+    fn from(text: &'a T) -> Self {
+        Self { text: text.as_ref(), publisher: Publisher::NONE }
+    }
 }
 
 /// Makes them. Cheap to copy.
@@ -46,12 +73,15 @@ impl Digests {
         u128::from_le_bytes(hasher.finish128().as_bytes())
     }
 
-    pub(crate) fn tenant(&self, message: &NewMessage) -> super::Tag {
-        let (tenant, mut hasher) = (message.owner()?, self.hasher);
+    pub(crate) fn publisher(&self, tenant: Option<&str>) -> Publisher {
+        let (Some(tenant), mut hasher) = (tenant, self.hasher) else { return Publisher::NONE };
         hasher.write(TENANT);
         hasher.write(tenant.as_bytes());
-        let [low, high, ..] = hasher.finish128().as_bytes();
-        std::num::NonZeroU16::new(u16::from_le_bytes([low, high]).max(1))
+        Publisher(u128::from_le_bytes(hasher.finish128().as_bytes()))
+    }
+
+    pub(crate) fn key_of<'a>(&self, message: &'a NewMessage) -> Option<Key<'a>> {
+        Some(Key { text: message.key.as_deref()?, publisher: self.publisher(message.owner()) })
     }
 
     /// Of what two publishes with the same key must have in common: payload, headers in their order, content type. Not the

@@ -2,8 +2,8 @@
 //!
 //! A key is claimed when its message is about to be appended, and is remembered only when the message is stored: a publish that
 //! is refused gives its claim back and leaves no trace (Q2). An entry lives as long as the window says, in boot time, so that
-//! a step of the wall clock changes nothing. There is a limit on memory: when it is reached the oldest entries leave before
-//! their time, which is counted.
+//! a step of the wall clock changes nothing. There is a limit on memory: when it is reached the oldest entries of the
+//! busiest tenants and queues leave before their time, which is counted.
 //!
 //! An entry's truth is the message's own record. When that is freed while the entry lives, the entry is *carried*: written to the
 //! shard's dedup log first.
@@ -22,6 +22,7 @@ mod tests;
 pub use carry::{BadEntries, CarriedEntries, CarriedEntry, RECORD_MAX, VERSION, decode, encode};
 pub(crate) use carry::{ENTRY_LEN, records};
 pub use digest::Digests;
+pub(crate) use digest::{Key, Publisher};
 pub use store::ENTRY_BYTES;
 
 use crate::api::{Band, ByQueue, QueueId, QueueSettings, Seq, StoredMessage};
@@ -37,7 +38,7 @@ use store::{Entry, KeyState, Store};
 
 /// A hash of a message's tenant, as short as the room that an entry has left.
 pub(crate) type Tag = Option<NonZeroU16>;
-pub(crate) type Tagged = (DedupEntry, Tag);
+type Tagged = (DedupEntry, Tag);
 
 /// In the dedup log, the tag is above so many bits of the offset. No version looks at the offset of a carried entry.
 const OFFSET_BITS: u32 = 48;
@@ -211,10 +212,32 @@ impl DedupIndex {
         self.digests
     }
 
+    fn id(&self, queue: QueueId, key: Key<'_>) -> u128 {
+        self.digests.key(queue, key.text) ^ key.publisher.0
+    }
+
+    /// Versions before 0.5.0 leave the tenant out of an entry's id, so only its tag says whose it is.
+    fn find(&self, queue: QueueId, key: Key<'_>) -> Option<KeyState> {
+        let (store, id, tag) = (self.store(queue), self.id(queue, key), key.publisher.tag());
+        let is_own = |entry: &Entry| entry.state == KeyState::Claimed || entry.tenant == tag;
+        let earlier = || store.get(id ^ key.publisher.0).filter(|entry| entry.tenant == tag);
+        store
+            .get(id)
+            .filter(is_own)
+            .or_else(|| tag.and_then(|_| earlier()))
+            .map(|entry| entry.state)
+    }
+
     /// What a publish with this key and content meets. `now` is boot time in milliseconds, here as everywhere.
     #[must_use]
-    pub fn look(&self, queue: QueueId, key: &str, content: u64, now: u64) -> Look {
-        match self.store(queue).get(self.digests.key(queue, key)).map(|entry| entry.state) {
+    pub fn look<'a>(
+        &self,
+        queue: QueueId,
+        key: impl Into<Key<'a>>,
+        content: u64,
+        now: u64,
+    ) -> Look {
+        match self.find(queue, key.into()) {
             Some(KeyState::Claimed) => Look::InProgress,
             // Not swept yet, but over all the same: the window is what was promised, not the sweep.
             Some(KeyState::Stored { expires, .. }) if expires <= now => Look::New,
@@ -230,7 +253,7 @@ impl DedupIndex {
     pub(crate) fn look_for(
         &self,
         queue: QueueId,
-        key: &str,
+        key: Key<'_>,
         (message, content): (&crate::api::NewMessage, u64),
         is_mixed: bool,
         now: u64,
@@ -245,32 +268,44 @@ impl DedupIndex {
 
     /// Claims a key that [`DedupIndex::look`] found new. It is to be given back with [`DedupIndex::release`], or to become an entry with
     /// [`DedupIndex::stored`].
-    pub fn claim(&mut self, queue: QueueId, key: &str) {
-        let id = self.digests.key(queue, key);
+    pub fn claim<'a>(&mut self, queue: QueueId, key: impl Into<Key<'a>>) {
+        let id = self.id(queue, key.into());
         self.store_mut(queue).insert(Entry { id, queue, tenant: None, state: KeyState::Claimed });
     }
 
     /// Gives a claim back: the publish was refused, and the key is as new. Changes nothing for a key that is not claimed.
-    pub fn release(&mut self, queue: QueueId, key: &str) {
-        let id = self.digests.key(queue, key);
+    pub fn release<'a>(&mut self, queue: QueueId, key: impl Into<Key<'a>>) {
+        let id = self.id(queue, key.into());
         if self.store(queue).get(id).is_some_and(|entry| entry.state == KeyState::Claimed) {
             self.store_mut(queue).remove(id);
         }
     }
 
     /// The message is durable: its key is remembered from now on.
-    pub fn stored(&mut self, queue: QueueId, key: &str, mark: DedupEntry, now: u64) {
-        self.stored_tagged(queue, key, (mark, None), now);
+    pub fn stored<'a>(
+        &mut self,
+        queue: QueueId,
+        key: impl Into<Key<'a>>,
+        mark: DedupEntry,
+        now: u64,
+    ) {
+        let (key, expires) = (key.into(), now.saturating_add(self.window_ms(queue)));
+        self.put(self.id(queue, key), queue, (mark, key.publisher.tag()), false, expires);
     }
 
-    pub(crate) fn stored_tagged(&mut self, queue: QueueId, key: &str, mark: Tagged, now: u64) {
-        self.put(
-            self.digests.key(queue, key),
-            queue,
-            mark,
-            false,
-            now.saturating_add(self.window_ms(queue)),
-        );
+    /// Also stores a tenant's key where a leader before 0.5.0 would look for it, unless that place is taken.
+    pub(crate) fn store_for_older_nodes(
+        &mut self,
+        queue: QueueId,
+        key: Key<'_>,
+        mark: DedupEntry,
+        now: u64,
+    ) {
+        let (id, expires) =
+            (self.digests.key(queue, key.text), now.saturating_add(self.window_ms(queue)));
+        if self.store(queue).get(id).is_none() {
+            self.put(id, queue, (mark, key.publisher.tag()), false, expires);
+        }
     }
 
     /// Forgets the entries whose time is over.
@@ -349,28 +384,18 @@ impl DedupIndex {
 
     /// At load: an entry from the message's own record, with that record's wall-clock time, which is all there is: see
     /// [`boot::elapsed_ms`].
-    pub fn restore_message(
+    pub fn restore_message<'a>(
         &mut self,
         queue: QueueId,
-        key: &str,
+        key: impl Into<Key<'a>>,
         mark: DedupEntry,
         published_ms: u64,
         now: &Stamp,
     ) {
-        self.restore_tagged(queue, key, (mark, None), published_ms, now);
-    }
-
-    pub(crate) fn restore_tagged(
-        &mut self,
-        queue: QueueId,
-        key: &str,
-        mark: Tagged,
-        published_ms: u64,
-        now: &Stamp,
-    ) {
-        let at = Stamp { boot: boot::UNKNOWN, boot_ms: 0, wall_ms: published_ms };
+        let (key, at) =
+            (key.into(), Stamp { boot: boot::UNKNOWN, boot_ms: 0, wall_ms: published_ms });
         let age = boot::elapsed_ms(&at, now, self.window_ms(queue));
-        self.restore(self.digests.key(queue, key), queue, mark, false, age, now);
+        self.restore(self.id(queue, key), queue, (mark, key.publisher.tag()), false, age, now);
     }
 
     fn restore(
@@ -419,7 +444,8 @@ impl DedupIndex {
         if self.is_long(queue) {
             self.dropped += self.long.trim(long::KEPT.min(self.allowed[1] / ENTRY_BYTES));
         }
-        if self.store.cost() > self.bytes_max() && self.tenancy.is_used() {
+        if self.store.cost() > self.bytes_max() && (self.newest.len() > 1 || self.tenancy.is_used())
+        {
             self.make_room();
         }
         while self.store.cost() > self.bytes_max() && self.store.remove_oldest() {

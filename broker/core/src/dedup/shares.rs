@@ -1,4 +1,4 @@
-//! Whose keys are forgotten when memory is short, so that one tenant cannot push out those of the others.
+//! Whose keys are forgotten when memory is short, so that one tenant or queue cannot push out those of the others.
 
 use super::store::KeyState;
 use super::{DedupIndex, ENTRY_BYTES};
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
 impl DedupIndex {
-    /// Forgets the oldest keys of the tenants that have the most. That looks at all keys, so it frees a sixteenth.
+    /// Forgets the oldest keys of the tenants that have the most, from their fullest queues. That looks at all keys, so it frees a sixteenth.
     #[cold]
     pub(super) fn make_room(&mut self) {
         let mut queues = BTreeMap::<_, Vec<_>>::new();
@@ -20,25 +20,24 @@ impl DedupIndex {
                     .push((expires, mark.seq, entry.id));
             }
         }
-        let mut tenants = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-        for ((queue, tenant), mut keys) in queues {
-            let own = tenants.entry(self.tenancy.sharer(queue.0, tenant)).or_default();
-            // Only the shorter list is copied, since one queue often has most keys.
-            if keys.len() > own.0.len() {
-                std::mem::swap(&mut own.0, &mut keys);
-            }
-            own.0.extend(keys);
-            own.1.push((queue, tenant));
+        let mut tenants = BTreeMap::<_, (usize, Vec<_>)>::new();
+        for ((queue, tenant), keys) in queues {
+            let (count, own) = tenants.entry(self.tenancy.sharer(queue.0, tenant)).or_default();
+            *count += keys.len();
+            own.push(((queue, tenant), keys));
         }
         let excess = self.store.cost().saturating_sub(self.bytes_max() / 16 * 15);
         let room = self.store.marks().saturating_sub(excess.div_ceil(ENTRY_BYTES));
-        let kept = share::level(tenants.values().map(|of| of.0.len()), room);
-        for (mut keys, queues) in tenants.into_values().filter(|of| of.0.len() > kept) {
-            let last = keys.len() - kept - 1;
-            keys.select_nth_unstable(last);
-            keys[..=last].iter().for_each(|(.., id)| self.store.remove(*id));
-            self.floors.extend(queues.into_iter().map(|of| (of, keys[last].0)));
-            self.dropped += last as u64 + 1;
+        let share = share::level(tenants.values().map(|(count, _)| *count), room);
+        for (_, queues) in tenants.into_values().filter(|(count, _)| *count > share) {
+            let kept = share::level(queues.iter().map(|(_, keys)| keys.len()), share);
+            for (source, mut keys) in queues.into_iter().filter(|(_, keys)| keys.len() > kept) {
+                let last = keys.len() - kept - 1;
+                keys.select_nth_unstable(last);
+                keys[..=last].iter().for_each(|(.., id)| self.store.remove(*id));
+                self.floors.insert(source, keys[last].0);
+                self.dropped += last as u64 + 1;
+            }
         }
     }
 

@@ -27,11 +27,17 @@ pub(crate) struct Filter {
     pub(crate) asked: String,
     /// The prefix of its token. With one it gets no events about the whole broker, and no details that may name others.
     pub(crate) covered: String,
+    /// If its token is confined to a tenant: it gets no events of the queues that others share.
+    pub(crate) tenancy: Option<Arc<crate::share::Tenancy>>,
 }
 
 impl Filter {
     fn takes(&self, kind: Kind, queue: Option<&str>) -> bool {
-        let is_seen = |name: &str| name.starts_with(&self.asked) && name.starts_with(&self.covered);
+        let is_seen = |name: &str| {
+            name.starts_with(&self.asked)
+                && name.starts_with(&self.covered)
+                && self.tenancy.as_ref().is_none_or(|tenancy| !tenancy.is_shared(name))
+        };
         self.kinds & kind.bit() != 0 && queue.map_or(self.covered.is_empty(), is_seen)
     }
 }

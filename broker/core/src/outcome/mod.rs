@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// How many finished messages are listed.
 const RECENT_MAX: usize = 10_000;
@@ -173,6 +173,10 @@ pub(crate) struct Outcomes {
     time: Time,
     /// Wakes the writer.
     added: Notify,
+    /// Ends the writer's pause.
+    awaited: Notify,
+    /// Whether the writer's last round has failed. Each round sends it.
+    has_failed: watch::Sender<bool>,
     /// All nodes of its cluster know the logs of [`Replicated`].
     is_replicated: AtomicBool,
 }
@@ -202,6 +206,8 @@ impl Outcomes {
                 state,
                 time,
                 added: Notify::new(),
+                awaited: Notify::new(),
+                has_failed: watch::Sender::default(),
                 is_replicated: false.into(),
             }),
             log,
@@ -286,11 +292,21 @@ impl Outcomes {
         }
     }
 
-    /// Whether the next leader of a cluster's shard would lack a message's outcome.
+    /// Whether a crash, or the next leader of a cluster's shard, would lose a message's outcome.
     pub(crate) fn is_only_in_memory(&self, queue: QueueId, seq: Seq) -> bool {
         let state = self.hold();
-        let kept = state.shards.get(&logs::shard(queue, SHARDS));
-        kept.is_some_and(|kept| kept.is_unwritten(queue, seq)) && !planted!("unwritten_result_kept")
+        let mut logs =
+            state.shards.get(&logs::shard(queue, SHARDS)).into_iter().chain([&state.kept]);
+        logs.any(|kept| kept.is_unwritten(queue, seq)) && !planted!("unwritten_result_kept")
+    }
+
+    /// Waits until a message's outcome is in the node's own log, if it belongs there and the log takes it.
+    pub(crate) async fn write_now(&self, queue: QueueId, seq: Seq) {
+        let mut has_failed = self.has_failed.subscribe();
+        while !*has_failed.borrow_and_update() && self.hold().kept.is_unwritten(queue, seq) {
+            self.awaited.notify_one();
+            let _ = has_failed.changed().await;
+        }
     }
 
     /// All that a queue keeps, by id.

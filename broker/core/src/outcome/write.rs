@@ -1,4 +1,5 @@
-//! Kept outcomes to the disk and back. They are written behind their acks, and wait in memory while the disk has no room for jobs.
+//! Kept outcomes to the disk and back. They are written in rounds, at once if an ack waits for its result. They stay
+//! in memory while the disk has no room for jobs.
 
 use super::{Entry, Outcomes, State, record};
 use crate::api::QueueId;
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 /// About the most bytes of one append.
 pub(super) const BATCH: usize = 1 << 20;
-/// The pause between two rounds, so that results take few syncs from acks.
+/// The pause between two rounds, so that outcomes without a result take few syncs from acks.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a round that failed.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -56,12 +57,17 @@ pub(super) async fn run(
             }
             sleep(if has_failed { AGAIN } else { PAUSE }).await;
         };
-        let stops = tokio::select! { () = due => false, _ = &mut stop => true };
+        let stops = tokio::select! {
+            () = due => false,
+            () = outcomes.awaited.notified() => false,
+            _ = &mut stop => true,
+        };
         let round = spawn_blocking(move || (writer.round(), writer));
         let Ok((result, back)) = round.await else { return };
         if let Some(why) = new_failure(&mut has_failed, &result) {
             tracing::info!(%why, log = outcomes.subject.log, "results cannot be written; they wait in memory");
         }
+        outcomes.has_failed.send_replace(has_failed || stops);
         if stops {
             if let Err(why) = result {
                 tracing::warn!(%why, log = outcomes.subject.log, "results that could not be written are lost");

@@ -116,8 +116,11 @@ impl Owner {
             Command::Search(queue, from, state, answer) => {
                 drop(answer.send(observe::window(shard, queue, from, state)))
             }
-            Command::KnowsKeys(queue, keys, answer) => {
-                let _ = answer.send(Ok(publish::knows_keys(shard, queue, &keys)));
+            Command::CloseIfEmpty(queue, ignored, closing, answer) => {
+                drop(answer.send(publishes.close_if_empty(shard, queue, ignored, closing)));
+            }
+            Command::KnowsKeys(queue, publisher, keys, answer) => {
+                let _ = answer.send(Ok(publish::knows_keys(shard, queue, publisher, &keys)));
             }
             Command::Peek(queue, max, answer) => {
                 observe::peek(shard, deliveries, queue, max, answer)

@@ -19,6 +19,8 @@ const LETTERS_WAIT: &str = "the dead-letter queue does not take the dead letters
 /// In place of a sentence that may name a path, or say how much space there is.
 const STORAGE: &str =
     "the broker's storage cannot do this now; use a token without a prefix to see why";
+/// In place of a sentence that may name another tenant's keys, workers or errors.
+const SHARED: &str = "other tenants share the queue, so this token sees no details";
 /// A similar name is looked for among twice so many queues.
 const NEAR_AMONG: usize = 1_000;
 
@@ -144,7 +146,16 @@ impl Caller {
     pub fn check(&self, operation: Operation, name: Option<&QueueName>) -> Result<(), Error> {
         self.check_login()?;
         rights::check_operation(self.grant(), operation)?;
-        name.map_or(Ok(()), |name| rights::check_name(self.grant(), name.as_str()))
+        let Some(name) = name else { return Ok(()) };
+        rights::check_name(self.grant(), name.as_str())?;
+        if operation.spans_tenants() && !self.sees_all(name.as_str()) {
+            return Err(rights::shared("the queue"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn sees_all(&self, queue: &str) -> bool {
+        self.broker().shows_all(self.grant(), queue)
     }
 
     /// # Errors
@@ -253,7 +264,7 @@ impl Caller {
     }
 
     /// Takes out of a reason's sentence what the token could not read elsewhere.
-    pub(super) fn conceal_reason(&self, reason: &str, sentence: &mut String) {
+    pub(super) fn conceal_reason(&self, queue: &str, reason: &str, sentence: &mut String) {
         let needs = match reason {
             "disk" | "memory" | "storage" | "unreadable" => return self.conceal_storage(sentence),
             "dead_letter_queue" if !self.grant().covers_all() => {
@@ -261,6 +272,8 @@ impl Caller {
             }
             // Another tenant's name, the node's figures, and its storage's errors.
             "rate_limited" | "connections" | "schedule" | "jobs_wait" => Operation::ShowNode,
+            "queue_full" | "paused" | "empty" => return,
+            _ if !self.sees_all(queue) => return SHARED.clone_into(sentence),
             // A consumer's error.
             "retrying" | "target" => Operation::ListDead,
             _ => return,
@@ -270,14 +283,14 @@ impl Caller {
         }
     }
 
-    pub(super) fn conceal_reasons(&self, explained: &mut Explained) {
-        let Explained { publish, receive, dead_letters, .. } = explained;
-        let all = publish.iter_mut().chain(receive).chain(dead_letters);
-        all.for_each(|waits| self.conceal_reason(waits.reason, &mut waits.detail));
+    pub(super) fn conceal_reasons(&self, queue: &QueueName, explained: &mut Explained) {
+        let Explained { publish, receive, dead_letters, also, .. } = explained;
+        let all = publish.iter_mut().chain(receive).chain(dead_letters).chain(also);
+        all.for_each(|waits| self.conceal_reason(queue.as_str(), waits.reason, &mut waits.detail));
     }
 
     pub(super) fn conceal_figures(&self, mut of: Figures) -> Figures {
-        self.conceal_reasons(&mut of.explained);
+        self.conceal_reasons(&of.summary.name, &mut of.explained);
         self.conceal_trouble(&mut of.summary);
         of
     }

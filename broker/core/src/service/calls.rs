@@ -10,8 +10,8 @@ use super::tries::Tries;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, Balance, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
-    DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, MessageView, Moved,
-    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, Reconcile, RunNow, Running,
+    DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, Ignored, MessageView,
+    Moved, PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, Reconcile, RunNow, Running,
     ScheduleDefinition, ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView,
     Trace, Verb,
 };
@@ -107,18 +107,20 @@ calls! {
     Declare, Write, Queue: declare_config as declare(settings: QueueConfig, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
     /// [`Caller::change`] with all settings.
     #[doc(hidden)]
-    Manage, Write, Queue: change_config as change(patch: Value, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
+    ManageQueue, Write, Queue: change_config as change(patch: Value, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
     /// [`Caller::show`] with all settings.
     #[doc(hidden)]
     ShowQueues, Read, Queue: report as show() -> QueueReport;
     /// Fails unless a queue has one of these revisions.
     ShowQueues, Read, Queue: check_revision(wanted: IfMatch) -> ();
     /// Deletes a queue. Also says whether it is known what the queue held.
-    Manage, Write, Queue: delete(wanted: Option<IfMatch>) -> (Deleted, bool);
+    ManageQueue, Write, Queue: delete(wanted: Option<IfMatch>) -> (Deleted, bool);
+    /// Deletes a queue if it holds no messages but those that are ignored. None can arrive in between.
+    ManageQueue, Write, Queue: delete_if_empty(wanted: Option<IfMatch>, ignored: Ignored) -> (Deleted, bool);
     /// Stops delivery, or lets it go on.
-    Manage, Write, Queue: pause(is_paused: bool) -> Paused;
+    ManageQueue, Write, Queue: pause(is_paused: bool) -> Paused;
     /// Delivers the missing messages of a queue again, or releases them.
-    Manage, Write, Queue: reconcile(action: Reconcile) -> Balance;
+    ManageQueue, Write, Queue: reconcile(action: Reconcile) -> Balance;
     /// Why publishers and receivers wait.
     ShowQueues, Read, Queue: explain() -> Explained;
     /// Who received lately.
@@ -165,9 +167,9 @@ calls! {
     #[doc(hidden)]
     Outcome, Read, Queue: show_error(seq: Seq) -> Option<String>;
     /// Makes dead messages ready again, in the queue `to` if one is named.
-    Manage, Write, Queue: redrive(which: Redrive, to: Option<QueueName>) -> Moved;
+    ManageQueue, Write, Queue: redrive(which: Redrive, to: Option<QueueName>) -> Moved;
     /// Deletes messages.
-    Manage, Write, Queue: purge(which: Purge) -> Purged;
+    ManageQueue, Write, Queue: purge(which: Purge) -> Purged;
     /// Stores records of a backup in a queue that [`Caller::restore`] has declared.
     Administer, Write, Queue: restore_part(part: RestorePart) -> ();
 

@@ -4,6 +4,7 @@ use super::{Caller, Error, ErrorKind, EventKind, Operation};
 use crate::api::Fault;
 use crate::feed::{BACKLOG_MAX, Filter, LISTENERS_MAX, Subscription};
 use crate::share::{self, Taken};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// After so long without an event a protocol sends something, so that proxies keep the connection and a dead one is noticed.
@@ -42,6 +43,7 @@ impl Caller {
             kinds: kinds.iter().fold(0, |all, kind| all | kind.bit()),
             asked: prefix.to_owned(),
             covered: self.grant().prefix.clone(),
+            tenancy: self.grant().confined_to().map(|_| Arc::clone(self.broker().tenancy())),
         };
         let events = self.broker().feed().subscribe(filter).ok_or_else(|| {
             let said = format!("{LISTENERS_MAX} clients listen to events already");

@@ -80,7 +80,7 @@ impl Caller {
     /// As [`Caller::check_serving`].
     pub async fn throttles(&self) -> Result<Vec<ThrottleView>, Error> {
         self.check_serving(Operation::ShowThrottles).await?;
-        let mut all = self.broker().throttles_within(&self.grant().prefix);
+        let mut all = self.broker().throttles_for(self.grant());
         all.extend(self.peers_throttles().await);
         all.sort_by(|one, other| one.active.throttle.name.cmp(&other.active.throttle.name));
         // Two nodes may have a name for a moment, while its count moves.
@@ -100,8 +100,7 @@ impl Caller {
     ) -> Result<Vec<(u64, QueueName, Outcome)>, Error> {
         self.check_serving(Operation::Monitor).await?;
         queue.iter().try_for_each(|name| rights::check_name(self.grant(), name))?;
-        let is_wanted =
-            |name: &str| queue.map_or_else(|| self.grant().covers(name), |of| name == of);
+        let is_wanted = |name: &str| queue.is_none_or(|only| name == only) && self.sees_all(name);
         Ok(self.broker().outcomes().recent(before, max, &is_wanted))
     }
 
@@ -117,7 +116,9 @@ impl Caller {
         self.check(Operation::Monitor, None)?;
         let (mut items, others) = tokio::join!(self.service.attention(), self.peers_attention());
         items.retain(|item| self.sees(item.queue.as_deref()));
-        items.iter_mut().for_each(|item| self.conceal_reason(item.reason, &mut item.detail));
+        for AttentionItem { queue, reason, detail, .. } in &mut items {
+            self.conceal_reason(queue.as_deref().unwrap_or_default(), reason, detail);
+        }
         items.extend(others);
         Ok(items)
     }
@@ -128,11 +129,11 @@ impl Caller {
     /// As [`Caller::check`].
     pub fn audit(&self, after: u64, max: usize) -> Result<Vec<Audited>, Error> {
         self.check(Operation::Monitor, None)?;
-        if self.grant().covers_all() {
+        if self.grant().covers_all() && self.grant().confined_to().is_none() {
             return Ok(self.broker().audited(after, max));
         }
         let mut entries = self.broker().audited(after, usize::MAX);
-        entries.retain(|entry| self.sees(entry.queue.as_deref()));
+        entries.retain(|entry| self.sees_all(entry.queue.as_deref().unwrap_or_default()));
         entries.truncate(max);
         for Audited { entry, token } in &mut entries {
             *token = None;

@@ -30,7 +30,7 @@ impl std::fmt::Debug for Credentials<'_> {
 pub struct Address {
     /// Its own address, or the one that a trusted proxy names.
     pub client: IpAddr,
-    /// It has reached a listener on a loopback address.
+    /// It has reached a listener on a loopback address, and not through a proxy.
     pub is_loopback: bool,
 }
 

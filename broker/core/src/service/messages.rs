@@ -93,12 +93,18 @@ impl Local<'_> {
 
     pub(super) async fn outcome(&self, seq: Seq, wait: Duration) -> Result<Standing, Error> {
         bounds::duration("wait_ms", wait, Duration::ZERO, self.broker.bounds().wait_max)?;
-        self.caller
-            .until_ended(async { Ok(self.broker.standing(self.name, seq, wait).await?) })
-            .await
+        let standing = self.broker.standing(self.name, seq, wait, self.grant.confined_to());
+        self.caller.until_ended(async { Ok(standing.await?) }).await
+    }
+
+    /// Another tenant's message does not exist for a token that is confined to its own.
+    pub(super) async fn check_own(&self, seq: Seq) -> Result<(), Fault> {
+        let Some(tenant) = self.grant.confined_to() else { return Ok(()) };
+        self.broker.find_message_for(self.name, seq, Some(tenant)).await.map(drop)
     }
 
     pub(super) async fn cancel(&self, seq: Seq) -> Result<Cancelled, Error> {
+        self.check_own(seq).await?;
         Ok(self.broker.cancel(self.name, seq).await?)
     }
 

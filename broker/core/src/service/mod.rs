@@ -84,6 +84,8 @@ pub use lists::Selection;
 pub use lobby::Seat;
 pub use login::{Address, Credentials};
 pub use messages::{Charged, Purge, Redrive};
+#[doc(hidden)]
+pub use metrics::escaped as metric_label;
 pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
 #[doc(hidden)]

@@ -1,11 +1,11 @@
 //! Queues: declared, shown, paused, deleted.
 
 use super::caller::Local;
-use super::{Caller, Error, lately, rights, settings};
+use super::{Caller, Error, Operation, lately, rights, settings};
 use crate::access::Right;
 use crate::api::{
-    Balance, Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Paused, QueueConfig,
-    QueueSettings, QueueThrottles, QueueTotals, QueueView, Reconcile, is_default,
+    Balance, Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Ignored, Paused,
+    QueueConfig, QueueSettings, QueueThrottles, QueueTotals, QueueView, Reconcile, is_default,
 };
 use crate::broker::QueueHistory;
 use crate::name::QueueName;
@@ -211,13 +211,22 @@ impl Local<'_> {
 
     pub(super) async fn declare_config(
         &self,
-        asked: QueueConfig,
+        mut asked: QueueConfig,
         named: Vec<String>,
         wanted: Option<IfMatch>,
     ) -> Declaration {
+        if let (Some(hook), Some(now), None) =
+            (&mut asked.webhook, self.broker.webhook(self.name), &wanted)
+        {
+            hook.keep_earlier_rate(&now);
+        }
         asked.check().map_err(|error| Error::invalid(error.to_string()))?;
         self.check_names(&asked).await?;
         let (kept, wanted) = (settings::left_out(&named), wanted.as_ref());
+        // With a revision it would change the queue.
+        if wanted.is_some() && self.grant.has(Right::Declare) {
+            self.caller.check(Operation::ManageQueue, Some(self.name))?;
+        }
         if !self.grant.has(Right::Declare) {
             if let Some(view) = self.view_if_any().await?
                 && settings::keeping(&asked, &view.settings, &kept)?.without_secrets()
@@ -304,6 +313,22 @@ impl Local<'_> {
     }
 
     pub(super) async fn delete(&self, wanted: Option<IfMatch>) -> Result<(Deleted, bool), Error> {
+        self.delete_queue(wanted, None).await
+    }
+
+    pub(super) async fn delete_if_empty(
+        &self,
+        wanted: Option<IfMatch>,
+        ignored: Ignored,
+    ) -> Result<(Deleted, bool), Error> {
+        self.delete_queue(wanted, Some(ignored)).await
+    }
+
+    async fn delete_queue(
+        &self,
+        wanted: Option<IfMatch>,
+        if_empty: Option<Ignored>,
+    ) -> Result<(Deleted, bool), Error> {
         // Asked before: a queue that is gone has no trouble.
         let is_known = !self.broker.is_troubled(self.name);
         let single = wanted.as_ref().and_then(IfMatch::single);
@@ -312,7 +337,7 @@ impl Local<'_> {
                 (Some(_), None) => Some(self.revision(wanted.as_ref(), Some(&self.view().await?))?),
                 _ => single,
             };
-            let deleted = match self.broker.delete_here(self.name, at, true).await {
+            let deleted = match self.broker.delete_here(self.name, at, true, if_empty).await {
                 Err(Fault::OtherRevision { .. }) if single.is_none() => continue,
                 deleted => deleted?,
             };
@@ -335,7 +360,7 @@ impl Local<'_> {
         let (_, refusals) = tokio::join!(self.broker.survey(), self.caller.refusals());
         let mut explained = self.broker.explain(self.name).await?;
         lately::add(&refusals, self.name, &mut explained);
-        self.caller.conceal_reasons(&mut explained);
+        self.caller.conceal_reasons(self.name, &mut explained);
         Ok(explained)
     }
 

@@ -29,10 +29,12 @@ pub enum Operation {
     Consume,
     /// Declare a queue.
     Declare,
-    /// Change, pause, purge or delete a queue; cancel or redrive messages.
+    /// Cancel or run one message; manage schedules, exchanges and bindings.
     Manage,
     /// Change tokens, limits, rates and the cluster, see the settings, and save and restore backups.
     Administer,
+    /// Change, pause, purge or delete a queue, or redrive its messages.
+    ManageQueue,
 }
 
 impl Operation {
@@ -49,9 +51,14 @@ impl Operation {
             Self::Consume => &[Consume],
             // Programs declare their queues at each start. The right `declare` is needed if that would change anything.
             Self::Declare => &[Declare, Publish, Consume],
-            Self::Manage => &[Declare],
+            Self::Manage | Self::ManageQueue => &[Declare],
             Self::Administer => &[Admin],
         }
+    }
+
+    /// Whether it shows or changes the messages of every tenant in its queue.
+    pub(super) const fn spans_tenants(self) -> bool {
+        matches!(self, Self::Monitor | Self::ListDead | Self::ManageQueue)
     }
 }
 
@@ -78,6 +85,12 @@ pub(super) fn check_name(grant: &Grant, name: &str) -> Result<(), Error> {
     let hint = if prefix.contains('*') { "; in a prefix, * is not a wildcard" } else { "" };
     let why = format!("the token covers only names that begin with {prefix:?}, not {name:?}{hint}");
     Err(Error::forbidden(why))
+}
+
+pub(super) fn shared(what: &str) -> Error {
+    Error::forbidden(format!(
+        "{what} is shared with others; this needs a token that has the right consume or no tenant, and covers all of it"
+    ))
 }
 
 /// Messages may go back to where they were published. To name another queue is to publish there.

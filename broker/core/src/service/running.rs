@@ -2,7 +2,7 @@
 
 use super::caller::Local;
 use super::{Caller, Error, ErrorKind};
-use crate::api::{Cancelled, FaultKind, Feature, Running, Seq, Settled, Verb};
+use crate::api::{Cancelled, Fault, FaultKind, Feature, Running, Seq, Settled, Verb};
 use crate::name::QueueName;
 use std::time::Duration;
 
@@ -68,14 +68,19 @@ impl Caller {
 
 impl Local<'_> {
     pub(super) async fn cancel_or_mark(&self, seq: Seq) -> Result<Cancelled, Error> {
+        self.check_own(seq).await?;
         Ok(self.broker.cancel_message(self.name, seq, true).await?)
     }
 
     pub(super) async fn show_error(&self, seq: Seq) -> Result<Option<String>, Error> {
-        Ok(self.broker.last_error(self.name, seq).await?)
+        Ok(self.broker.last_error(self.name, seq, self.grant.confined_to()).await?)
     }
 
     pub(super) async fn show_running(&self, seq: Seq) -> Result<Running, Error> {
+        match self.check_own(seq).await {
+            Err(Fault::NoMessage { .. }) => return Ok(Running::default()),
+            checked => checked?,
+        }
         Ok(self.broker.running(self.name, vec![seq]).await?.pop().unwrap_or_default())
     }
 

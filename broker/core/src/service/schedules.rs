@@ -103,7 +103,7 @@ impl Caller {
 }
 
 impl Local<'_> {
-    fn told(&self, (mut view, fault): Shown) -> ScheduleView {
+    fn told(&self, (mut view, fault, _): Shown) -> ScheduleView {
         view.message
             .take_if(|_| !self.grant.has(Right::Consume) && !self.grant.has(Right::Declare));
         view.error = fault.map(|fault| match fault {
@@ -118,6 +118,16 @@ impl Local<'_> {
         view
     }
 
+    /// Whether a schedule of this name exists, and belongs to another tenant than the caller is confined to.
+    async fn is_foreign(&self, name: &QueueName) -> Result<bool, Error> {
+        let viewer @ Some(_) = self.grant.confined_to() else { return Ok(false) };
+        let shown = self.broker.schedule(self.name, name.clone(), 0).await?;
+        let tenancy = self.broker.tenancy();
+        Ok(shown.is_some_and(|(.., owner)| {
+            !tenancy.shows(viewer, self.name.as_str(), owner.as_deref())
+        }))
+    }
+
     /// Who pays for what the caller makes a schedule publish, if it may do that.
     fn publisher(&self) -> Result<Option<Who>, Error> {
         rights::check_operation(self.grant, Operation::Publish)?;
@@ -130,6 +140,9 @@ impl Local<'_> {
         mut definition: ScheduleDefinition,
     ) -> Result<(ScheduleView, bool), Error> {
         let by = (&*self.caller.principal, self.publisher()?);
+        if self.is_foreign(&name).await? {
+            return Err(Error::forbidden("a schedule of another tenant has this name"));
+        }
         let mut headers = Vec::from_iter(definition.message.headers);
         self.caller.check_envelope(&mut headers)?;
         definition.message.headers = crate::tree::CollectTree::collect_tree(headers.into_iter());
@@ -142,6 +155,9 @@ impl Local<'_> {
         name: QueueName,
         next: usize,
     ) -> Result<Option<ScheduleView>, Error> {
+        if self.is_foreign(&name).await? {
+            return Ok(None);
+        }
         Ok(self.broker.schedule(self.name, name, next.min(NEXT_MAX)).await?.map(|of| self.told(of)))
     }
 
@@ -153,6 +169,9 @@ impl Local<'_> {
         if !is_paused {
             rights::check_operation(self.grant, Operation::Publish)?;
         }
+        if self.is_foreign(&name).await? {
+            return Ok(None);
+        }
         Ok(self.broker.pause_schedule(self.name, name, is_paused).await?.map(|of| self.told(of)))
     }
 
@@ -160,6 +179,9 @@ impl Local<'_> {
         &self,
         name: QueueName,
     ) -> Result<Option<ScheduleView>, Error> {
+        if self.is_foreign(&name).await? {
+            return Ok(None);
+        }
         Ok(self.broker.delete_schedule(self.name, name).await?.map(|of| self.told(of)))
     }
 
@@ -171,6 +193,9 @@ impl Local<'_> {
         &self,
         name: QueueName,
     ) -> Result<Option<(Seq, bool)>, Error> {
+        if self.is_foreign(&name).await? {
+            return Ok(None);
+        }
         let stored = self.broker.run_schedule(self.name, name, self.publisher()?).await?;
         Ok(stored.map(|stored| (stored.seq, stored.duplicate)))
     }
@@ -181,7 +206,8 @@ impl Local<'_> {
         of_shard: bool,
     ) -> Result<Vec<ScheduleView>, Error> {
         rights::check_name(self.grant, &selection.prefix)?;
-        let all = self.broker.schedules(self.name, selection, of_shard).await?;
+        let all =
+            self.broker.schedules(self.name, selection, of_shard, self.grant.confined_to()).await?;
         Ok(all.into_iter().map(|of| self.told(of)).collect())
     }
 }

@@ -97,7 +97,7 @@ impl Local<'_> {
         for of in
             page.result.iter_mut().flat_map(|of| &mut of.messages).flat_map(|of| &mut of.waits)
         {
-            self.caller.conceal_reason(&of.reason, &mut of.detail);
+            self.caller.conceal_reason(self.name.as_str(), &of.reason, &mut of.detail);
         }
         Ok(page)
     }
@@ -115,6 +115,7 @@ impl Local<'_> {
     }
 
     pub(super) async fn run_now(&self, seq: Seq) -> Result<RunNow, Error> {
+        self.check_own(seq).await?;
         Ok(self.broker.run_now(self.name, seq).await?)
     }
 

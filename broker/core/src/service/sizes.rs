@@ -64,7 +64,8 @@ impl Caller {
         if !self.broker().is_large(len) {
             return Ok(());
         }
-        let checked = self.broker().check_large(len, self.exemptions.follow_up).await;
+        let is_local = self.is_local(super::forward::Target::Queue(queue));
+        let checked = self.broker().check_large(len, self.exemptions.follow_up, is_local).await;
         checked
             .map_err(|fault| self.refuse(Some(queue), fault))
             .inspect_err(|error| self.note_follow_up(queue, Some(error)))

@@ -30,10 +30,20 @@ impl Local<'_> {
     }
 
     pub(super) async fn throttle(&self, top: usize) -> Result<ThrottleView, Error> {
-        Ok(self.broker.throttle_within(self.name.as_str(), top, &self.grant.prefix).await?)
+        let view = self.broker.throttle(self.name.as_str(), top).await?;
+        let is_shown = self.broker.shows_throttle(self.grant, &view);
+        is_shown.then_some(view).ok_or_else(|| rights::shared("the throttle"))
+    }
+
+    async fn check_own_throttle(&self) -> Result<(), Error> {
+        if self.grant.covers_all() && self.grant.confined_to().is_none() {
+            return Ok(());
+        }
+        self.throttle(0).await.map(drop)
     }
 
     pub(super) async fn bucket(&self, key: Vec<String>) -> Result<BucketView, Error> {
+        self.check_own_throttle().await?;
         Ok(self.broker.throttle_bucket(self.name.as_str(), key).await?)
     }
 
@@ -42,7 +52,8 @@ impl Local<'_> {
         key: Vec<String>,
         time: Duration,
     ) -> Result<BucketView, Error> {
+        self.check_own_throttle().await?;
         self.broker.hold_bucket(self.name.as_str(), &key, time).await?;
-        self.bucket(key).await
+        Ok(self.broker.throttle_bucket(self.name.as_str(), key).await?)
     }
 }

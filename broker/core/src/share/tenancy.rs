@@ -107,6 +107,16 @@ impl Tenancy {
         all.next().is_some_and(|first| all.any(|other| other.1 != first.1))
     }
 
+    /// Whether a token that is confined to `viewer`, if to any tenant, may see all that is in a queue.
+    pub(crate) fn shows_all(&self, viewer: Option<&str>, queue: &str) -> bool {
+        viewer.is_none() || !self.is_shared(queue)
+    }
+
+    /// The same for one message or schedule of this `owner`.
+    pub(crate) fn shows(&self, viewer: Option<&str>, queue: &str, owner: Option<&str>) -> bool {
+        viewer.is_none() || viewer == owner || (owner.is_none() && !self.is_shared(queue))
+    }
+
     /// The shortest prefix of a token that covers a name. It is empty for the other names, if tenants with and without one compete.
     pub(crate) fn prefix_of<'a>(&self, name: &'a str) -> Option<&'a str> {
         let prefixes = lock(&self.prefixes);

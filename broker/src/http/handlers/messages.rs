@@ -1,6 +1,6 @@
 //! Messages: received, settled, looked at.
 
-use super::{Call, Given, field, number, rates};
+use super::{Call, Given, number, rates};
 use crate::api::{
     Declaration, Fault, Feature, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running,
     SETTLE_MAX, Settled, StoredMessage, Verb, WHOLE_BYTES_HEADER,
@@ -65,10 +65,9 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
 
 pub(super) async fn cancel(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let (name, seq) = (call.queue()?, call.message()?);
-    let cancelled = match field(fields, "running") {
-        None | Some("false") => call.caller.cancel(name, seq).await?,
-        Some("true") => call.caller.cancel_running(name, seq).await?,
-        Some(_) => return Err(Problem::invalid("running: expected true or false")),
+    let cancelled = match super::flag(fields, "running")? {
+        false => call.caller.cancel(name, seq).await?,
+        true => call.caller.cancel_running(name, seq).await?,
     };
     let status = if matches!(cancelled.was, MessageState::InFlight { .. }) { 202 } else { 200 };
     Ok(Answer::json(status, &CancelledResponse::from(&cancelled)))

@@ -222,7 +222,12 @@ fn field<'a>(fields: &'a [(&str, String)], name: &str) -> Option<&'a str> {
     fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str())
 }
 
-/// The same of a whole number.
+fn flag(fields: &[(&str, String)], name: &str) -> Result<bool, Problem> {
+    let wrong = |_| Problem::invalid(format!("{name}: expected true or false"));
+    field(fields, name).map_or(Ok(false), |text| text.parse().map_err(wrong))
+}
+
+/// The value of a field that is a whole number.
 fn whole(fields: &[(&str, String)], name: &str) -> Result<Option<u64>, Problem> {
     field(fields, name).map(|text| Ok(number(name, text, 0, usize::MAX)? as u64)).transpose()
 }
@@ -274,8 +279,9 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Ack | E::AckInQueues | E::Nack | E::Reject | E::Extend => O::Consume,
         E::DeclareThrottles | E::Trace => O::Consume,
         E::Declare => O::Declare,
-        E::Change | E::Delete | E::Purge | E::Reconcile | E::Pause | E::Resume => O::Manage,
-        E::Cancel | E::Redrive | E::RunNow => O::Manage,
+        E::Change | E::Delete | E::Purge | E::Reconcile | E::Redrive => O::ManageQueue,
+        E::Pause | E::Resume => O::ManageQueue,
+        E::Cancel | E::RunNow => O::Manage,
         E::Schedules | E::QueueSchedules | E::Schedule => O::ShowQueues,
         E::SetSchedule | E::DeleteSchedule | E::RunSchedule => O::Manage,
         E::AmqpConnections => O::ShowNode,
@@ -323,7 +329,7 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Declare => Box::pin(queue::declare(call)).await,
         Endpoint::Change => Box::pin(queue::change(call)).await,
         Endpoint::Show => Box::pin(queue::show(&call)).await,
-        Endpoint::Delete => Box::pin(queue::delete(&call)).await,
+        Endpoint::Delete => Box::pin(queue::delete(&call, &fields)).await,
         Endpoint::Publish | Endpoint::PublishToQueues => Box::pin(publish::publish(call)).await,
         Endpoint::Webhook => Err(Problem::new(Code::Internal, "a webhook has no login")),
         Endpoint::Peek => Box::pin(messages::peek(&call, &fields)).await,

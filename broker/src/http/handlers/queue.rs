@@ -92,9 +92,12 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
     Ok(answer.with(ETAG, &etag(view.summary.revision)))
 }
 
-pub(super) async fn delete(call: &Call<'_>) -> Given {
-    let (deleted, is_known) =
-        call.caller.delete(call.queue()?, if_match(&call.parts.headers)?).await?;
+pub(super) async fn delete(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+    let (name, wanted) = (call.queue()?, if_match(&call.parts.headers)?);
+    let (deleted, is_known) = match super::flag(fields, "if_empty")? {
+        true => call.caller.delete_if_empty(name, wanted, crate::api::Ignored::Nothing).await?,
+        false => call.caller.delete(name, wanted).await?,
+    };
     Ok(Answer::json(200, &DeletedResponse::new(&deleted, is_known)))
 }
 

@@ -128,7 +128,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         "Deletes a queue with all its messages.",
         &[ok("The queue is gone. The response says what it held.", json(schema!(DeletedResponse)))],
     )
-    .errors(&[Code::Fault(FaultKind::Unknown)]),
+    .query(&[field("if_empty", "`true` deletes it only if it holds no message in any state. None can arrive in between.")])
+    .errors(&[Code::Fault(FaultKind::NotEmpty), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/messages",
         Endpoint::Publish,

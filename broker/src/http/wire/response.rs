@@ -172,10 +172,10 @@ pub struct QueueResponse {
     #[serde(flatten)]
     pub summary: SummaryResponse,
     pub settings: QueueConfig,
-    /// Messages ready and in flight, which `max_queue_depth` bounds. 0 while the queue has `trouble`, and then it means nothing.
-    pub depth: u64,
-    /// Bytes of the payloads and headers that it holds. 0 while the queue has `trouble`, and then it means nothing.
-    pub bytes: u64,
+    /// Messages ready and in flight, which `max_queue_depth` bounds. Null while the queue has `trouble`.
+    pub depth: Option<u64>,
+    /// Bytes of the payloads and headers that it holds. Null while the queue has `trouble`.
+    pub bytes: Option<u64>,
     /// Bytes of its files.
     pub bytes_on_disk: u64,
     /// The lowest id that the next message can get.
@@ -212,8 +212,7 @@ impl QueueResponse {
             summary.messages.throttled = Some(paced.throttled);
             summary.messages.unclassified = Some(paced.unclassified);
         }
-        // These two must be numbers for clients of the first release.
-        let known = |number| if of.summary.trouble.is_some() { 0 } else { number };
+        let known = |number| of.summary.trouble.is_none().then_some(number);
         Self {
             summary,
             settings: QueueConfig::new(of.settings.clone(), extra),
@@ -346,7 +345,7 @@ pub(in crate::http) struct ResultsResponse {
 pub(in crate::http) struct ResultResponse {
     /// `done`, `already` or `late`.
     pub(in crate::http) result: Settled,
-    /// Whether the queue keeps a result for the message, in a cluster also through a change of leader. Only for an ack that carried one.
+    /// Whether the queue keeps a result for the message, also through a crash or a change of leader. Only for an ack that carried one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::http) result_kept: Option<bool>,
 }

@@ -5,6 +5,13 @@ use serde_json::json;
 use testkit::asynchronous::until;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_label_cannot_turn_the_direction_of_its_line() {
+    let served = Served::new().await;
+    served.declare("a%E2%80%AEb").await;
+    assert_eq!(served.metric(r#"plimsoll_queue_ready{queue="a\\u{202e}b"}"#).await, 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn metrics_tell_of_disks_queues_and_requests() {
     let served = Served::new().await;
     served.declare("a%22b").await;

@@ -47,6 +47,25 @@ async fn a_publisher_waits_for_its_result_which_outlasts_a_restart_and_not_its_q
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_result_that_is_said_to_be_kept_survives_a_power_cut() {
+    let mut scene =
+        broker_tests::scene::Scene::with(json!({ "result_retention_ms": 60_000 }), |_| ()).await;
+    for id in 1..=3 {
+        let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
+        served.publish("jobs", "x").await;
+        assert_eq!(
+            served.work("jobs", "ack", json!({ "result": id })).await.json()["result_kept"],
+            true
+        );
+        scene.crash().await;
+        served.leave_broker();
+        let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
+        assert_eq!(outcome(&served, "jobs", id, 0).await.json()["result"], id);
+        served.leave_broker();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_result_goes_when_its_time_is_over_and_costs_nothing_without_a_retention() {
     let served = Served::new().await;
     served.declare("plain").await;

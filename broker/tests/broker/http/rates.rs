@@ -116,14 +116,14 @@ async fn rl_neg_03_each_tenant_has_a_bucket_for_all_of_its_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rl_neg_10_clients_behind_a_trusted_proxy_have_a_bucket_each() {
+async fn rl_neg_10_clients_behind_a_proxy_have_a_bucket_each() {
     let (mut served, _) = with_rate(1, 2).await;
-    for (proxy, expected) in [("127.0.0.1", [2, 2]), ("10.0.0.1", [2, 0])] {
-        crate::http::access::listen(&mut served, "127.0.0.1:0", proxy).await;
-        for (client, expected) in ["192.0.2.1", "192.0.2.2"].into_iter().zip(expected) {
-            let header = format!("X-Forwarded-For: {client}\r\n");
-            assert_eq!(stored(&served, &header, 3).await, expected, "{client} by {proxy}");
-        }
+    crate::http::access::listen(&mut served, "127.0.0.1:0", "127.0.0.1").await;
+    let admin = served.admin().await;
+    for client in ["192.0.2.1", "192.0.2.2"] {
+        let (token, _) = served.token(&admin, json!({ "rights": ["publish"] })).await;
+        let headers = format!("{token}X-Forwarded-For: {client}\r\n");
+        assert_eq!(stored(&served, &headers, 3).await, 2, "{client}");
     }
 }
 

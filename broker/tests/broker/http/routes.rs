@@ -164,6 +164,7 @@ async fn case_j4_no_other_spelling_and_no_other_method_reaches_a_route() {
 async fn case_j4_a_request_is_for_this_server_or_for_none() {
     let hosts = ["queue.example:8080", "192.0.2.7"].map(str::to_owned);
     let served = Served::with(|http| http.hosts = hosts.to_vec()).await;
+    let admin = served.admin().await;
     let ask = async |bytes: &str| {
         let mut conn = served.connect().await;
         conn.send(bytes).await;
@@ -171,7 +172,7 @@ async fn case_j4_a_request_is_for_this_server_or_for_none() {
         (reply.status, reply.code())
     };
     let get = async |host: &str| {
-        ask(&format!("GET /api/v1/queue HTTP/1.1\r\nHost: {host}\r\n\r\n")).await.0
+        ask(&format!("GET /api/v1/queue HTTP/1.1\r\nHost: {host}\r\n{admin}\r\n")).await.0
     };
     for host in ["localhost:1", "127.0.0.1", "[::1]:7272", "QUEUE.example", "192.0.2.7:80"] {
         assert_eq!(get(host).await, 200, "{host}");
@@ -186,7 +187,7 @@ async fn case_j4_a_request_is_for_this_server_or_for_none() {
     assert_eq!(ask("GET / HTTP/1.1\r\nHost: localhost\r\nHost: localhost\r\n\r\n").await, bad);
     // The whole address as the target, as clients of a proxy send it: that counts, not `Host` (RFC 9112, 3.2.2).
     let whole = async |target: &str, host: &str| {
-        ask(&format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n\r\n")).await.0
+        ask(&format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n{admin}\r\n")).await.0
     };
     assert_eq!(whole("http://localhost/api/v1/queue?limit=1", "proxy.example").await, 200);
     assert_eq!(whole("http://evil.example/api/v1/queue", "localhost").await, 421);

@@ -195,14 +195,17 @@ async fn a_prefix_covers_the_names_of_throttles_and_hides_other_queues() {
         ask(&hourly("secret", 1)).await.is(403, "FORBIDDEN");
         assert_eq!(ask(&unkeyed).await.json()["details"]["queues"], json!([]));
     }
-    for path in ["/api/v1/throttle", "/api/v1/throttle/a.t", "/metrics"] {
+    let ask = json!({ "throttles": [hourly("a.alone", 1)] }).to_string();
+    served.ask_as(&own, "POST /queue/a.own/receive", &ask).await.is(200, "");
+    served.ask_as(&own, "GET /throttle/a.t", "").await.is(403, "FORBIDDEN");
+    for path in ["/api/v1/throttle", "/api/v1/throttle/a.alone", "/metrics"] {
         let reply = served.connect().await.ask_with("GET", path, &own, "").await;
         // The help texts of metrics are constant, and some speak of jobs.
         let body = String::from_utf8_lossy(&reply.body);
         let text: String = body.lines().filter(|line| !line.starts_with("# HELP")).collect();
         assert!(
-            text.contains("a.t")
-                && !["secret", "jobs", "acme"].iter().any(|word| text.contains(word)),
+            text.contains("a.alone")
+                && !["a.t", "secret", "jobs", "acme"].iter().any(|word| text.contains(word)),
             "{text}"
         );
     }

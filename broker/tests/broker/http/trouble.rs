@@ -24,7 +24,8 @@ async fn a_queue_whose_files_are_missing_is_not_shown_as_empty() {
     assert_eq!((&well["trouble"], &well["messages"]["ready"]), (&Value::Null, &json!(1)));
     let view = served.show("jobs").await;
     assert!(missing(&view["trouble"]), "{view}");
-    assert_eq!((&view["messages"], &view["depth"]), (&json!({}), &json!(0)));
+    assert_eq!((&view["messages"], &view["depth"]), (&json!({}), &Value::Null));
+    served.ask_as("", "DELETE /queue/jobs?if_empty=true", "").await.is(503, "QUEUE_NOT_SERVED");
     let attention = served.ask("GET", "/api/v1/attention", "").await.json();
     let item = &attention["items"][0];
     assert_eq!((&item["reason"], &item["queue"]), (&json!("storage"), &json!("jobs")));

@@ -99,6 +99,14 @@ impl Queue {
         Ok(deleted.messages)
     }
 
+    /// Deletes the queue if it holds no message in any state. None can arrive between the check and the deletion.
+    ///
+    /// # Errors
+    /// `QUEUE_NOT_EMPTY`, `INVALID_REQUEST` from a broker before 0.5.0, and those of [`Queue`].
+    pub async fn delete_if_empty(&self) -> Result<(), Error> {
+        self.ask(Method::DELETE, "?if_empty=true", None).await.map(drop)
+    }
+
     /// Deletes the ready and delayed messages, and with `dead` the dead ones too. Messages in flight stay.
     ///
     /// # Errors

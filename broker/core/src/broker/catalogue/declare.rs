@@ -2,17 +2,22 @@
 
 use super::{Store, Unchanged};
 use crate::api::{
-    Counts, Declared, Deleted, ExtraSettings, Fault, QueueConfig, QueueId, QueueSettings,
-    QueueThrottle, RESTORING,
+    Counts, Declared, Deleted, ExtraSettings, Fault, Feature, Ignored, QueueConfig, QueueId,
+    QueueSettings, QueueThrottle, RESTORING,
 };
 use crate::audit::{Action, counted};
-use crate::broker::owners::{Told, answered, tell};
+use crate::broker::owners::{Told, answered, ask, tell};
 use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::name::QueueName;
-use crate::owner::Change;
+use crate::owner::{Change, Command};
 use crate::share;
 use crate::state::memory::{LOG, QUEUE, of_settings};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a deletion keeps the catalogue while it asks whether its queue is empty.
+const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Who declares a queue.
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +123,15 @@ impl Store {
                 catalogue.plan_declare_among(self.shards_used, &name, &settings, if_match, now)?
             }
         };
-        let Some(record) = record else { return Ok(declared) };
+        let Some(mut record) = record else { return Ok(declared) };
+        if declared == Declared::Created && catalogue.may_have_deleted(&name) {
+            let can_store = match self.cluster() {
+                Some(cluster) => cluster.check_upgraded(Feature::FirstIds, "").await.is_ok(),
+                None => true,
+            };
+            // No queue takes a million messages a second, so its ids stay below the microseconds of the clock.
+            record.set_first_id(can_store.then(|| now.saturating_mul(1_000)));
+        }
         if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
             let why =
                 format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
@@ -169,6 +182,7 @@ impl Store {
         name: QueueName,
         if_match: Option<u64>,
         as_owner: bool,
+        if_empty: Option<Ignored>,
     ) -> Result<Deleted, Unchanged> {
         let mut keeper = self.current().await?;
         let (meta, record) = keeper.catalogue.plan_delete(&name, if_match, self.time.wall_ms())?;
@@ -178,7 +192,20 @@ impl Store {
         {
             cluster.check_owned(keeper.catalogue.shard(meta.id)).await?;
         }
-        self.write(&mut keeper, &record).await?;
+        let closing = Arc::new(());
+        if let Some(ignored) = if_empty {
+            let close =
+                |answer| Command::CloseIfEmpty(meta.id, ignored, Arc::downgrade(&closing), answer);
+            let closed = timeout(CLOSE_WAIT, ask(self.owners.of(&meta)?, close)).await;
+            closed
+                .map_err(|_| Fault::Unavailable("the queue's shard does not respond".into()))??;
+        }
+        let written = self.write(&mut keeper, &record).await;
+        // The deletion may still take effect, so the queue stays closed until its shard is loaded again.
+        if matches!(written, Err(Unchanged::Failed(Fault::Unknown(_)))) {
+            std::mem::forget(Arc::clone(&closing));
+        }
+        written?;
         let troubled = self.registry.find(&name).is_ok_and(|listed| listed.is_troubled());
         let told = self.unlist(&meta);
         self.forget_routing(&name, false);

@@ -219,7 +219,7 @@ impl Cluster {
             cluster.wait_for(Feature::LargeMessages).await;
             registry.set_older_nodes(false);
             cluster.wait_for(Feature::Balances).await;
-            registry.omits_balances.store(false, std::sync::atomic::Ordering::Relaxed);
+            registry.awaits_format_4.store(false, std::sync::atomic::Ordering::Relaxed);
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {

@@ -12,6 +12,7 @@ fn golden() -> Vec<(Record, &'static str)> {
         revision: 2,
         created_ms: 5,
         changed_ms: 6,
+        first_id: None,
     };
     let declare = Record::Declare {
         id,
@@ -19,6 +20,7 @@ fn golden() -> Vec<(Record, &'static str)> {
         settings: QueueSettings::default(),
         revision: 1,
         at_ms: 1_700_000_000_000,
+        first_id: None,
     };
     vec![
         (

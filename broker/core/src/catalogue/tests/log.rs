@@ -20,11 +20,12 @@ fn a_record_that_does_not_fit_is_an_error_at_its_offset() {
         settings: settings(500),
         revision,
         at_ms: 0,
+        first_id: None,
     };
     let elsewhere = |id, queue: &str, revision, data_dir| match declare(id, queue, revision) {
         Record::Declare { id, name, at_ms, .. } => {
             let settings = QueueSettings { data_dir, ..settings(500) };
-            Record::Declare { id, name, settings, revision, at_ms }
+            Record::Declare { id, name, settings, revision, at_ms, first_id: None }
         }
         other => other,
     };
@@ -36,6 +37,7 @@ fn a_record_that_does_not_fit_is_an_error_at_its_offset() {
             revision: 1,
             created_ms: 0,
             changed_ms: 0,
+            first_id: None,
         })
     };
     for (record, reason) in [

@@ -143,6 +143,26 @@ fn a_tenant_with_many_queues_pushes_out_only_its_own() {
 }
 
 #[test]
+fn a_busy_queue_pushes_out_only_its_own() {
+    let mut marks = DedupIndex::new(KEY, 100 * ENTRY_BYTES, WINDOW);
+    let queue = |nth| QueueId(if nth < 40 { 1 } else { 2 });
+    for nth in 0..1_000 {
+        marks.stored(queue(nth), &nth.to_string(), at(nth), nth);
+    }
+    let is_known = |nth: u64| marks.look(queue(nth), &nth.to_string(), 7, 1_000) == stored(nth);
+    assert!((0..40).chain(960..1_000).all(is_known));
+}
+
+#[test]
+fn an_entry_of_an_earlier_version_counts_only_for_its_tenant() {
+    let mut marks = marks();
+    let key = |tenant| Key { text: "k", publisher: Digests::new(KEY).publisher(tenant) };
+    marks.store_for_older_nodes(Q, key(Some("acme")), at(1), 0);
+    let found = [Some("acme"), Some("globex"), None].map(|name| marks.look(Q, key(name), 7, 0));
+    assert_eq!(found, [stored(1), Look::New, Look::New]);
+}
+
+#[test]
 fn claims_are_never_dropped() {
     let mut marks = DedupIndex::new(KEY, 2 * ENTRY_BYTES, WINDOW);
     for key in 0..10 {
@@ -157,9 +177,9 @@ fn claims_are_never_dropped() {
 fn tenants_of_one_queue_keep_their_shares_through_the_dedup_log() {
     let (mut before, mut after) = (marks(), DedupIndex::new(KEY, 100 * ENTRY_BYTES, WINDOW));
     after.tenancy.add_tenant((0, 0), "any".into(), "", false);
+    let tenant = |nth| Digests::new(KEY).publisher(Some(if nth < 40 { "quiet" } else { "noisy" }));
     for nth in 0..1_000 {
-        let tenant = NonZeroU16::new(if nth < 40 { 1 } else { u16::MAX });
-        before.stored_tagged(Q, &nth.to_string(), (at(nth), tenant), nth);
+        before.stored(Q, Key { text: &nth.to_string(), publisher: tenant(nth) }, at(nth), nth);
     }
     let now = Stamp { boot: 5, boot_ms: 1_000, wall_ms: 1_000 };
     let carried = before.carry(Q, Band::DEFAULT, Offset(1_000), now.boot_ms);
@@ -167,6 +187,9 @@ fn tenants_of_one_queue_keep_their_shares_through_the_dedup_log() {
     for entry in carried.iter().rev() {
         after.restore_carried(&now, entry, &now);
     }
-    let is_known = |nth: u64| after.look(Q, &nth.to_string(), 7, 1_000) == stored(nth);
+    let is_known = |nth: u64| {
+        after.look(Q, Key { text: &nth.to_string(), publisher: tenant(nth) }, 7, 1_000)
+            == stored(nth)
+    };
     assert!((0..40).chain(960..1_000).all(is_known));
 }

@@ -199,10 +199,9 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
         if place.offset < old_end {
             continue;
         }
-        if let Some(key) = &stored.content.key {
+        if let Some(key) = shard.dedup.digests().key_of(&stored.content) {
             let entry = DedupEntry::of(shard.dedup.digests(), &stored, place);
-            let tenant = shard.dedup.digests().tenant(&stored.content);
-            shard.dedup.restore_tagged(queue, key, (entry, tenant), stored.published_ms, &now);
+            shard.dedup.restore_message(queue, key, entry, stored.published_ms, &now);
         }
         let age_ms = now.wall_ms.saturating_sub(stored.published_ms);
         let due_ms = now.boot_ms + stored.content.delay_ms.saturating_sub(age_ms);

@@ -43,6 +43,7 @@ impl Command {
             | Self::Progress(..)
             | Self::Running(..)
             | Self::KnowsKeys(..)
+            | Self::CloseIfEmpty(..)
             | Self::Peek(..)
             | Self::Dead(..)
             | Self::PeekDead(..)

@@ -27,17 +27,18 @@ pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
     Balance, Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
-    Explained, ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer,
-    Purged, QueueId, QueueView, Receive, Reconcile, Redriven, Running, Seq, Settled, StoredMessage,
-    Verb, Worker,
+    Explained, ExtraSettings, Fault, FoundState, Ignored, MessageView, NewMessage, Paused,
+    PublishAnswer, Purged, QueueId, QueueView, Receive, Reconcile, Redriven, Running, Seq, Settled,
+    StoredMessage, Verb, Worker,
 };
 use crate::catalogue::QueueEntry;
+use crate::dedup::Publisher;
 use crate::event::Place;
 use crate::name::ConsumerName;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 
 /// Where an answer goes. Whoever asked may have left.
@@ -54,7 +55,9 @@ pub(crate) enum Command {
     /// With the hashes of their contents, or none if the owner is to compute them.
     Publish(QueueId, (Vec<NewMessage>, Vec<u64>, Exemptions), Held, ReplyTo<Vec<PublishAnswer>>),
     /// For each idempotency key, whether a publish with it would store nothing new.
-    KnowsKeys(QueueId, Vec<Option<String>>, ReplyTo<Vec<bool>>),
+    KnowsKeys(QueueId, Publisher, Vec<Option<String>>, ReplyTo<Vec<bool>>),
+    /// If the queue is empty, it takes no message for as long as the sender keeps the other end of the pointer.
+    CloseIfEmpty(QueueId, Ignored, Weak<()>, ReplyTo<()>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),
     Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
     /// A nack or a rejection with a stack trace.
@@ -113,6 +116,7 @@ impl Command {
             Self::Publish(queue, ..)
             | Self::Schedule(queue, _)
             | Self::KnowsKeys(queue, ..)
+            | Self::CloseIfEmpty(queue, ..)
             | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
@@ -165,6 +169,7 @@ impl Command {
             | Self::Undo(_, answer)
             | Self::UndoOthers(.., answer)
             | Self::WhenDurable(_, answer)
+            | Self::CloseIfEmpty(.., answer)
             | Self::Survey(answer) => no(answer, fault),
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Reconcile(.., answer) => no(answer, fault),

@@ -5,9 +5,10 @@ use crate::api::{Fault, Published, ScheduleDefinition, ScheduleSelection, Schedu
 use crate::name::QueueName;
 use crate::share::Who;
 use crate::timetable::Setter;
+use std::sync::Arc;
 
-/// A schedule, and why it cannot publish. What of that may be told depends on who asks.
-pub(crate) type Shown = (ScheduleView, Option<Fault>);
+/// A schedule, why it cannot publish, and its tenant. What of that may be told depends on who asks.
+pub(crate) type Shown = (ScheduleView, Option<Fault>, Option<Arc<str>>);
 
 /// Those with a name are answered with none if there is no such schedule.
 #[derive(Debug)]
@@ -20,8 +21,8 @@ pub(crate) enum ScheduleCommand {
     Delete(QueueName, ReplyTo<Option<Shown>>),
     /// With who pays for it.
     Run(QueueName, Option<Box<Who>>, ReplyTo<Option<Published>>),
-    /// With `true`, of all queues of the shard.
-    List(ScheduleSelection, bool, ReplyTo<Vec<Shown>>),
+    /// With `true`, of all queues of the shard. With the tenant that the asker is confined to.
+    List(ScheduleSelection, bool, Option<String>, ReplyTo<Vec<Shown>>),
 }
 
 pub(crate) type Replaced = (Shown, Option<ScheduleDefinition>);

@@ -144,7 +144,7 @@ pub(super) fn scan(
             let place = Place { band: *band, offset: record.offset };
             let new = NewRecord { headers: &record.headers, payload: &record.payload };
             if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
-                dedup.restore_tagged(*queue, key, entry, record.millis, &now);
+                dedup.restore_message(*queue, key, entry, record.millis, &now);
             }
         }
         Ok(())

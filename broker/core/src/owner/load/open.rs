@@ -6,7 +6,7 @@ use super::recover::{
 };
 use super::{Done, Loader, Sink};
 use crate::api::{Band, Fault, QueueId};
-use crate::dedup::Tagged;
+use crate::dedup::{DedupEntry, Key, Publisher};
 use crate::logs::ends::Extent;
 use crate::logs::{self, Log};
 use crate::message::MessageHead;
@@ -32,7 +32,7 @@ pub(crate) struct OpenedLog {
     /// What waits for its time.
     waiting: Vec<Waiting>,
     /// Keys with their dedup entries, and when their messages were written.
-    keys: Vec<(String, Tagged, u64)>,
+    keys: Vec<(String, Publisher, DedupEntry, u64)>,
     has_all_keys: bool,
 }
 
@@ -133,7 +133,7 @@ impl Loader {
             let mut keys = Vec::new();
             let from = keys_since(&log.own, &time, window_ms, || false).max(known);
             let has_all_keys = published_keys(&log, band, digests, from, |key, entry, millis| {
-                keys.push((key.to_owned(), entry, millis));
+                keys.push((key.text.to_owned(), key.publisher, entry, millis));
             })?;
             Ok(OpenedLog { last: last_head(&log)?, log, noted, waiting, keys, has_all_keys })
         });
@@ -172,8 +172,9 @@ impl Loader {
                     self.high_water.add(queue, band, extent);
                 }
                 let now = shard.time.stamp();
-                for (key, entry, millis) in keys {
-                    shard.dedup.restore_tagged(queue, &key, entry, millis, &now);
+                for (text, publisher, entry, millis) in keys {
+                    let key = Key { text: &text, publisher };
+                    shard.dedup.restore_message(queue, key, entry, millis, &now);
                 }
                 let next = confirm_log(&mut shard.state, queue, band, &log, last, &shard.side_log);
                 restore_waiting(&mut shard.state, queue, band, waiting);

@@ -7,7 +7,7 @@ use super::memory::Needed;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
-use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Tagged};
+use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Key};
 use crate::event::{Entry, Place};
 use crate::logs::ends::{self, Extent};
 use crate::logs::{Log, NotWhole, Store};
@@ -170,14 +170,15 @@ pub(crate) fn load(
     if has_lost_events {
         find_relocated(&mut state, &side_log, time)?;
     }
-    let saved = restore_carried(&mut dedup, &dedup_log, time)?;
+    let saved = restore_carried(&mut dedup, &dedup_log, listed.len(), time)?;
     let mut queues = ByQueue::default();
     let mut next_seq = ByQueue::default();
     for (meta, newer) in listed {
         let id = meta.id;
+        let first = meta.first_seq();
         let mut runtime = Runtime::new(meta);
         runtime.has_groups |= state.queue(id).is_some_and(state::Queue::has_groups);
-        let mut next = state.queue(id).map_or(Seq(1), state::Queue::next_seq).max(Seq(1));
+        let mut next = state.queue(id).map_or(first, state::Queue::next_seq).max(first);
         // Each band that was ever published to has a log.
         let there = || Band::all().filter(|band| present.contains(&(id, *band)));
         let newer = newer.or_else(|| state.is_newer(id).then(|| NEWER_EVENTS.to_owned()));
@@ -226,7 +227,7 @@ pub(crate) fn load(
                     dedup.digests(),
                     keys_from,
                     |key, entry, millis| {
-                        dedup.restore_tagged(id, key, entry, millis, &now);
+                        dedup.restore_message(id, key, entry, millis, &now);
                     },
                 )?;
                 dedup.lacks_some |= !has_all;
@@ -459,14 +460,15 @@ pub(super) fn last_head(log: &LaneLog) -> Result<Option<message::MessageHead>, L
 fn restore_carried(
     dedup: &mut DedupIndex,
     log: &Log,
+    queues: usize,
     time: &Time,
 ) -> Result<BTreeMap<(QueueId, Band), Offset>, LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
     let (now, mut saved, mut count) = (time.stamp(), BTreeMap::new(), 0);
     let has_long = dedup.long_window_ms().is_some();
     for part in dedup_parts(log) {
-        // Long entries may be in any file, and so may those of a quiet tenant.
-        let has_enough = count >= DEDUP_READ && !dedup.tenancy.is_used();
+        // Long entries may be in any file, and so may those of a quiet tenant or queue.
+        let has_enough = count >= DEDUP_READ && queues == 1 && !dedup.tenancy.is_used();
         if has_enough && !has_long {
             break;
         }
@@ -552,8 +554,8 @@ pub(super) fn key_of(
     digests: Digests,
     place: Place,
     record: NewRecord<'_>,
-) -> Option<(&str, Tagged)> {
-    let key = message::decode_key(record.headers).ok()??;
+) -> Option<(Key<'_>, DedupEntry)> {
+    let text = message::decode_key(record.headers).ok()??;
     let (_, message) =
         message::decode(record.headers, bytes::Bytes::copy_from_slice(record.payload), 0).ok()?;
     let mut entry = DedupEntry::of(digests, &message, place);
@@ -561,7 +563,7 @@ pub(super) fn key_of(
         entry.content = parts.content_hash;
         entry.bytes += u32::try_from(parts.missing_bytes()).ok()?;
     }
-    Some((key, (entry, digests.tenant(&message.content))))
+    Some((Key { text, publisher: digests.publisher(message.content.owner()) }, entry))
 }
 
 /// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some are lost. Blocks.
@@ -570,7 +572,7 @@ pub(super) fn published_keys(
     band: Band,
     digests: Digests,
     from: Offset,
-    mut each: impl FnMut(&str, Tagged, u64),
+    mut each: impl FnMut(Key<'_>, DedupEntry, u64),
 ) -> Result<bool, LoadError> {
     let result = (|| -> Result<(), ReadError> {
         let (mut reader, end) = (log.read_past_gap(from)?, log.own.durable());

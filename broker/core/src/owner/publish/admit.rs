@@ -4,6 +4,7 @@ use super::capacity::{Capacity, Stop};
 use super::job::{Chunk, Job, Part, Pick};
 use super::large::first_unwritten;
 use super::overflow::go_on_when_durable;
+use super::shares::Sender;
 use super::sharing::stage_shared;
 use super::stored::Append;
 use super::unique::{drop_claimed_tenants, move_tenant_to_header};
@@ -195,8 +196,12 @@ impl Publishes {
         // Each turn answers messages, or leaves.
         loop {
             let queue = job.queue;
-            if !shard.queues.contains_key(&queue) {
-                return job.refuse(&shard.no_queue(queue));
+            match shard.queues.get(&queue) {
+                None => return job.refuse(&shard.no_queue(queue)),
+                Some(runtime) if runtime.is_closing() => {
+                    return job.refuse(&Fault::Unavailable("the queue is being deleted".into()));
+                }
+                Some(_) => {}
             }
             match self.knows_unique(shard, queue) {
                 Ok(true) => {}
@@ -244,10 +249,10 @@ impl Publishes {
                 {
                     return delay(shard, job, BURST_PAUSE);
                 }
-                // What has expired makes room first, and what is being acknowledged. A tenant may turn out to have a share.
-                let has_tenant = job.messages[first].tenant.is_some();
+                // What has expired makes room first, and what is being acknowledged. A sender may turn out to have a share.
+                let has_sender = Sender::of(&job.messages[first]).is_some();
                 if deliveries.sweep_expired(shard, queue)
-                    || (has_tenant && self.is_reading_tenants(queue))
+                    || (has_sender && self.is_reading_tenants(queue))
                 {
                     return self.wait_first(job);
                 }
@@ -476,7 +481,7 @@ impl Publishes {
         shard.next_seq.insert(queue, next);
         self.claim_unique(shard, chunk);
         for pick in chunk.parts.iter().flat_map(|part| &part.picks) {
-            if let Some(key) = &chunk.job.messages[pick.index].key {
+            if let Some(key) = shard.dedup.digests().key_of(&chunk.job.messages[pick.index]) {
                 shard.dedup.claim(queue, key);
             }
         }

@@ -3,7 +3,7 @@
 use super::Sink;
 use super::job::Job;
 use crate::api::QueueId;
-use crate::dedup::Look;
+use crate::dedup::{Key, Look, Publisher};
 use crate::owner::shard::Shard;
 use std::collections::BTreeMap;
 
@@ -37,10 +37,11 @@ impl KeyWaiters {
 pub(crate) fn knows_keys(
     shard: &Shard<impl Sink>,
     queue: QueueId,
+    publisher: Publisher,
     keys: &[Option<String>],
 ) -> Vec<bool> {
     let now = shard.time.boot_ms();
-    let is_known = |key: &str| match shard.dedup.look(queue, key, 0, now) {
+    let is_known = |text: &str| match shard.dedup.look(queue, Key { text, publisher }, 0, now) {
         Look::New => false,
         Look::InProgress => true,
         Look::Stored { seq, .. } | Look::OtherContent(seq) => {

@@ -203,6 +203,32 @@ impl Publishes {
         }
     }
 
+    /// Refuses publishes from now on, if the queue is known to be empty and none is on its way to the disk.
+    pub(super) fn close_if_empty(
+        &self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        ignored: crate::api::Ignored,
+        closing: std::sync::Weak<()>,
+    ) -> Result<(), Fault> {
+        let (Some(state), Some(publishing), Some(runtime)) =
+            (shard.state.queue(queue), self.queues.get(&queue), shard.queues.get_mut(&queue))
+        else {
+            return Err(shard.no_queue(queue));
+        };
+        if let Some(fault) =
+            runtime.unknown().or_else(|| Some(runtime.refusal(&runtime.trouble()?)))
+        {
+            return Err(fault);
+        }
+        let held = ignored.count_others(&state.counts()) + publishing.staged(runtime).messages;
+        if held > 0 || state.balance().missing > 0 {
+            return Err(Fault::NotEmpty(runtime.meta.name.clone()));
+        }
+        runtime.closing = closing;
+        Ok(())
+    }
+
     /// Refuses the publishes that wait for a log of a queue.
     pub(super) fn refuse_waiting(&mut self, queue: QueueId, fault: &Fault) {
         if let Some(publishing) = self.queues.get_mut(&queue) {

@@ -1,11 +1,11 @@
-//! Whose messages fill a queue, and how many more a tenant may publish when it is full. Pure.
+//! Whose messages fill a queue, and how many more a sender may publish when it is full. Pure.
 //!
-//! Any tenant may use all of `max_queue_depth` while there is room. In a full queue a tenant is still let in, up to its share. So
-//! no tenant can use up the depth, and none of it is kept idle.
+//! Any sender may use all of `max_queue_depth` while there is room. In a full queue a tenant is still let in up to its share, and a
+//! fairness key up to its share of its tenant's. So no sender can use up the depth, and none of it is kept idle.
 
+use crate::api::NewMessage;
 use crate::event::Place;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The counts are made exact again when this part of the messages has left.
@@ -13,10 +13,34 @@ const STALE: u64 = 64;
 /// Or after this time for each message, so that counting takes under a hundredth of the time.
 const KEPT_FOR_A_MESSAGE: Duration = Duration::from_micros(20);
 
-/// The messages of each tenant. Some may have left since they were last counted.
+/// A message's tenant and fairness key. One of them may be empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender<'a> {
+    pub(super) tenant: &'a str,
+    pub(super) key: &'a str,
+}
+
+impl<'a> Sender<'a> {
+    pub(super) fn new(tenant: Option<&'a str>, key: Option<&'a str>) -> Option<Self> {
+        tenant.or(key)?;
+        Some(Self { tenant: tenant.unwrap_or_default(), key: key.unwrap_or_default() })
+    }
+
+    pub(super) fn of(message: &'a NewMessage) -> Option<Self> {
+        Self::new(message.tenant.as_deref(), message.fairness_key.as_deref())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Tenant {
+    listed: u64,
+    keys: BTreeMap<Box<str>, Vec<Place>>,
+}
+
+/// The messages of each sender. Some may have left since they were last counted.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
-    places: BTreeMap<Arc<str>, Vec<Place>>,
+    tenants: BTreeMap<Box<str>, Tenant>,
     listed: u64,
     /// When they were last counted, and how many messages had left the queue by then.
     counted: (Duration, u64),
@@ -31,9 +55,30 @@ pub(super) struct Facts<'a> {
     pub(super) stored: u64,
 }
 
+impl Facts<'_> {
+    /// The part of `room` that one name gets, by weight, beside all that have messages. `has_unlisted` adds the empty name to those.
+    fn share<T>(
+        self,
+        room: u64,
+        name: &str,
+        listed: &BTreeMap<Box<str>, T>,
+        has_unlisted: bool,
+    ) -> u64 {
+        let is_there = |other: &str| other == name || listed.contains_key(other);
+        let holders = listed.len() as u64
+            + u64::from(!listed.contains_key(name))
+            + u64::from(has_unlisted && !is_there(""));
+        let heavy = self.weights.iter().filter(|(name, _)| is_there(name));
+        let all = holders + heavy.map(|(_, weight)| u64::from(*weight) - 1).sum::<u64>();
+        room * self.weights.get(name).map_or(1, |weight| u64::from(*weight)) / all
+    }
+}
+
 impl Shares {
-    pub(super) fn add(&mut self, tenant: &Arc<str>, place: Place) {
-        self.places.entry(Arc::clone(tenant)).or_default().push(place);
+    pub(super) fn add(&mut self, sender: Sender<'_>, place: Place) {
+        let tenant = self.tenants.entry(sender.tenant.into()).or_default();
+        tenant.keys.entry(sender.key.into()).or_default().push(place);
+        tenant.listed += 1;
         self.listed += 1;
     }
 
@@ -44,12 +89,16 @@ impl Shares {
         if left <= self.listed / STALE && (left == 0 || now < self.counted.0 + kept) {
             return;
         }
-        self.places.retain(|_, places| {
-            places.retain(|place| is_live(*place));
-            places.shrink_to(places.len() * 2);
-            !places.is_empty()
+        self.tenants.retain(|_, tenant| {
+            tenant.keys.retain(|_, places| {
+                places.retain(|place| is_live(*place));
+                places.shrink_to(places.len() * 2);
+                !places.is_empty()
+            });
+            tenant.listed = tenant.keys.values().map(|places| places.len() as u64).sum();
+            tenant.listed > 0
         });
-        self.listed = self.places.values().map(|places| places.len() as u64).sum();
+        self.listed = self.tenants.values().map(|tenant| tenant.listed).sum();
         self.counted = (now, gone);
     }
 
@@ -58,18 +107,17 @@ impl Shares {
         self.listed > 2 * stored
     }
 
-    /// How many messages a tenant lacks of its share. The depth is divided by weight among this tenant and all who have messages
-    /// in the queue. Messages without a tenant count as one more.
-    pub(super) fn unused(&self, tenant: &str, queue: Facts<'_>) -> u64 {
-        let held = self.places.get(tenant).map(Vec::len);
-        let holders = self.places.len() as u64
-            + u64::from(held.is_none())
-            + u64::from(queue.stored > self.listed);
-        let is_there = |name: &str| name == tenant || self.places.contains_key(name);
-        let heavy = queue.weights.iter().filter(|(name, _)| is_there(name));
-        let all = holders + heavy.map(|(_, weight)| u64::from(*weight) - 1).sum::<u64>();
-        let weight = queue.weights.get(tenant).map_or(1, |weight| u64::from(*weight));
-        (queue.max * weight / all).max(1).saturating_sub(held.unwrap_or(0) as u64)
+    /// How many messages a sender's tenant lacks of its share, and how many its key. Messages without a tenant count as one more
+    /// tenant, and those without a key as one more key, but neither has a share to use.
+    pub(super) fn unused(&self, Sender { tenant, key }: Sender<'_>, queue: Facts<'_>) -> [u64; 2] {
+        let (has_unlisted, new) = (queue.stored > self.listed, Tenant::default());
+        let own = self.tenants.get(tenant).unwrap_or(&new);
+        let share = queue.share(queue.max, tenant, &self.tenants, has_unlisted).max(1);
+        // Publishers choose their keys, so a share that is rounded up would let any number of messages in.
+        let key_share = queue.share(share, key, &own.keys, has_unlisted && tenant.is_empty());
+        let key_held = own.keys.get(key).map_or(0, Vec::len) as u64;
+        [(tenant, share, own.listed), (key, key_share, key_held)]
+            .map(|(name, share, held)| if name.is_empty() { 0 } else { share.saturating_sub(held) })
     }
 }
 
@@ -79,11 +127,17 @@ mod tests {
     use crate::api::Band;
     use plimsoll::Offset;
 
-    fn filled(tenants: &[(&str, std::ops::Range<u64>)]) -> Shares {
+    /// `tenant`, `tenant/key` or `/key`.
+    fn sender(text: &str) -> Sender<'_> {
+        let (tenant, key) = text.split_once('/').unwrap_or((text, ""));
+        Sender { tenant, key }
+    }
+
+    fn filled(senders: &[(&str, std::ops::Range<u64>)]) -> Shares {
         let mut shares = Shares::default();
-        for (tenant, offsets) in tenants {
+        for (name, offsets) in senders {
             for offset in offsets.clone().map(Offset) {
-                shares.add(&(*tenant).into(), Place { band: Band::DEFAULT, offset });
+                shares.add(sender(name), Place { band: Band::DEFAULT, offset });
             }
         }
         shares
@@ -94,13 +148,28 @@ mod tests {
         let weights = BTreeMap::from([("heavy".to_owned(), 3), ("absent".to_owned(), 1_000)]);
         let queue = Facts { max: 100, weights: &weights, stored: 100 };
         let shares = filled(&[("noisy", 0..100)]);
-        let unused = ["noisy", "quiet", "heavy"].map(|tenant| shares.unused(tenant, queue));
+        let unused = ["noisy", "quiet", "heavy"].map(|name| shares.unused(sender(name), queue)[0]);
         assert_eq!(unused, [0, 50, 75]);
         let shares = filled(&[("noisy", 0..80), ("heavy", 80..90), ("quiet", 90..100)]);
-        let unused = ["noisy", "quiet", "heavy"].map(|tenant| shares.unused(tenant, queue));
+        let unused = ["noisy", "quiet", "heavy"].map(|name| shares.unused(sender(name), queue)[0]);
         assert_eq!(unused, [0, 10, 50]);
-        assert_eq!(Shares::default().unused("quiet", queue), 50, "beside messages of nobody");
-        assert_eq!(shares.unused("new", Facts { max: 2, ..queue }), 1);
+        assert_eq!(Shares::default().unused(sender("quiet"), queue), [50, 0], "beside nobody's");
+        assert_eq!(shares.unused(sender("new"), Facts { max: 2, ..queue }), [1, 0]);
+    }
+
+    #[test]
+    fn keys_divide_their_tenants_share_and_new_keys_fill_no_queue_without_end() {
+        let queue = Facts { max: 100, weights: &BTreeMap::new(), stored: 100 };
+        let mut shares = filled(&[("/noisy", 0..100)]);
+        let unused = ["/noisy", "/quiet", "a/quiet"].map(|name| shares.unused(sender(name), queue));
+        assert_eq!(unused, [[0, 0], [0, 50], [50, 50]]);
+        assert_eq!(filled(&[("a/x", 0..60), ("b", 60..100)]).unused(sender("a/y"), queue), [0, 25]);
+        for key in (0..1_000).map(|number| format!("/{number}")) {
+            if shares.unused(sender(&key), queue)[1] > 0 {
+                shares.add(sender(&key), Place { band: Band::DEFAULT, offset: Offset(0) });
+            }
+        }
+        assert_eq!(shares.listed, 199);
     }
 
     #[test]

@@ -237,7 +237,7 @@ impl Publishes {
     fn release(&mut self, shard: &mut Shard<impl Sink>, job: &Job, part: &Part) {
         let queue = job.queue;
         for pick in &part.picks {
-            if let Some(key) = &job.messages[pick.index].key {
+            if let Some(key) = shard.dedup.digests().key_of(&job.messages[pick.index]) {
                 shard.dedup.release(queue, key);
             }
         }
@@ -280,12 +280,14 @@ impl Publishes {
                 let message = &job.messages[pick.index];
                 let (seq, size) = (pick.seq, message.size());
                 self.stored_bytes += size + MESSAGE_BYTES;
-                if let Some(key) = &message.key {
+                if let Some(key) = shard.dedup.digests().key_of(message) {
                     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
                     let entry =
                         DedupEntry { content: pick.content_hash, seq, bytes, place: place(nth) };
-                    let tenant = shard.dedup.digests().tenant(message);
-                    shard.dedup.stored_tagged(queue, key, (entry, tenant), boot);
+                    shard.dedup.stored(queue, key, entry, boot);
+                    if shard.shared.registry.may_have_format_3() {
+                        shard.dedup.store_for_older_nodes(queue, key, entry, boot);
+                    }
                 }
                 job.answers[pick.index] =
                     Some(Ok(Published { seq, bytes: size, duplicate: false }));

@@ -1,7 +1,7 @@
 //! Keeps the [`Shares`] of a queue while it is at least half full. Nothing of them is stored: they are read from the queue's logs.
 
 use super::job::{Job, Part};
-use super::shares::{Facts, Shares};
+use super::shares::{Facts, Sender, Shares};
 use super::{Done, Publishes, Sink};
 use crate::api::{Band, QueueId, Turn};
 use crate::bounds;
@@ -13,7 +13,6 @@ use crate::state::Queue;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// Deeper queues have no shares, because each message takes memory for them.
 const DEPTH_MAX: u64 = 1_000_000;
@@ -25,10 +24,10 @@ pub(super) struct Tenants {
     unread: Vec<(Band, Range<Offset>)>,
 }
 
-/// The tenants of the first messages of what was unread.
+/// The tenants and fairness keys of the first messages of what was unread.
 #[derive(Debug, Default)]
 pub(crate) struct Looked {
-    found: Vec<(Offset, Arc<str>)>,
+    found: Vec<(Offset, Box<str>, Box<str>)>,
     /// Where it goes on; none if the rest cannot be read, and so is nobody's.
     next: Option<Offset>,
 }
@@ -38,7 +37,7 @@ fn is_live(state: &Queue, place: Place) -> bool {
 }
 
 impl Publishes {
-    /// How many of the picked messages of a job are within their tenant's share: of `max_delayed` if the first has a delay, and else of
+    /// How many of the picked messages of a job are within their sender's share: of `max_delayed` if the first has a delay, and else of
     /// `max_queue_depth`.
     pub(super) fn within_share(
         &mut self,
@@ -48,10 +47,7 @@ impl Publishes {
     ) -> Option<u64> {
         let mut messages = picks.iter().map(|(index, _)| &job.messages[*index]);
         let first = messages.next()?;
-        let (queue, tenant, turn) = (job.queue, first.tenant.as_ref()?, first.band().turn());
-        let own = 1 + messages
-            .take_while(|of| of.tenant == first.tenant && of.band().turn() == turn)
-            .count() as u64;
+        let (queue, sender, turn) = (job.queue, Sender::of(first)?, first.band().turn());
         let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
         let publishing = self.queues.get_mut(&queue)?;
         let (settings, counts) = (&runtime.meta.settings, state.counts());
@@ -60,7 +56,8 @@ impl Publishes {
             _ => (settings.max_queue_depth, counts.depth() + publishing.staged(runtime).messages),
         };
         let then = there + picks.len() as u64;
-        if !(1..=DEPTH_MAX).contains(&max) || then <= max / 2 {
+        let has_shares = settings.tenant_fairness && (1..=DEPTH_MAX).contains(&max);
+        if !has_shares || then <= max / 2 {
             return None;
         }
         if publishing.tenants.is_none() {
@@ -72,7 +69,8 @@ impl Publishes {
         }
         let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
         let publishing = self.queues.get_mut(&queue)?;
-        let staged = publishing.staged_by(tenant);
+        // What is on its way to the disk is not counted by key, so it all counts against this one.
+        let staged = [publishing.staged_by(sender.tenant), publishing.staged(runtime).messages];
         let shares = &mut publishing.tenants.as_mut().filter(|of| of.unread.is_empty())?.shares;
         let (stored, is_full) = (counts.stored(), then > max);
         if is_full || shares.is_bloated(stored) {
@@ -80,8 +78,12 @@ impl Publishes {
             shares.recount(shard.time.elapsed(), gone, |place| is_live(state, place));
         }
         let facts = Facts { max, weights: &runtime.meta.settings.fairness_weights, stored };
-        let unused = is_full.then(|| shares.unused(tenant, facts))?;
-        Some(unused.saturating_sub(staged).min(own))
+        let unused = is_full.then(|| shares.unused(sender, facts))?;
+        let same =
+            messages.take_while(|next| next.tenant == first.tenant && next.band().turn() == turn);
+        let same_key = same.clone().take_while(|next| next.fairness_key == first.fairness_key);
+        let own = [same.count(), same_key.count()].map(|others| 1 + others as u64);
+        (0..2).map(|at| unused[at].saturating_sub(staged[at]).min(own[at])).max()
     }
 
     /// It is not known yet whose messages fill this queue.
@@ -112,10 +114,10 @@ impl Publishes {
         if let (Some(tenants), Some(state)) = (tenants, shard.state.queue(queue))
             && let Some((band, range)) = tenants.unread.pop()
         {
-            for (offset, tenant) in looked.found {
+            for (offset, tenant, key) in looked.found {
                 let place = Place { band, offset };
                 if is_live(state, place) {
-                    tenants.shares.add(&tenant, place);
+                    tenants.shares.add(Sender { tenant: &tenant, key: &key }, place);
                 }
             }
             let rest = looked.next.map(|next| next.max(state.floor(band))..range.end);
@@ -131,8 +133,8 @@ impl Publishes {
         let tenants = self.queues.get_mut(&job.queue).and_then(|of| of.tenants.as_mut());
         let Some(tenants) = tenants else { return };
         for (place, _, message) in part.placed(&job.messages) {
-            if let Some(tenant) = &message.tenant {
-                tenants.shares.add(tenant, place);
+            if let Some(sender) = Sender::of(message) {
+                tenants.shares.add(sender, place);
             }
         }
     }
@@ -171,11 +173,12 @@ fn look(log: &LaneLog, range: Range<Offset>) -> Result<Looked, ReadError> {
     for _ in 0..bounds::keys_seen() {
         let read = reader.next_with(|offset, _, record| {
             bytes += record.headers.len() + record.payload.len();
-            let tenant = Properties::of(record.headers).ok().and_then(Properties::tenant);
-            (offset, tenant.map(Arc::from))
+            let fields = Properties::of(record.headers).ok();
+            let sender = fields.and_then(|all| Sender::new(all.tenant(), all.fairness_key()));
+            (offset, sender.map(|sender| (offset, sender.tenant.into(), sender.key.into())))
         })?;
-        let Some((offset, tenant)) = read.filter(|(offset, _)| *offset < range.end) else { break };
-        looked.found.extend(tenant.map(|tenant| (offset, tenant)));
+        let Some((offset, found)) = read.filter(|(offset, _)| *offset < range.end) else { break };
+        looked.found.extend(found);
         looked.next = Some(offset.plus(1));
         if bytes >= bounds::look_bytes() {
             break;

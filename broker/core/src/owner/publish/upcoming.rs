@@ -45,9 +45,9 @@ pub(super) fn look_ahead(
             break;
         }
         // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
-        let (look, hash) = match &message.key {
+        let (look, hash) = match shard.dedup.digests().key_of(message) {
             None => (Look::New, 0),
-            Some(key) if keys.contains(key.as_str()) => (Look::InProgress, 0),
+            Some(key) if keys.contains(key.text) => (Look::InProgress, 0),
             Some(key) => {
                 let hash = job.hashes.get(at).copied();
                 let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));

@@ -57,7 +57,7 @@ async fn choose(
     may_wait: bool,
     memory: &mut Charge,
 ) -> Option<(Parts, Detail)> {
-    shard.state.stores_balances |= !shard.shared.registry.omits_balances.load(Ordering::Relaxed);
+    shard.state.stores_balances |= !shard.shared.registry.may_have_format_3();
     let estimate = shard.funds.needs.now;
     if may_wait
         && estimate >= bounds::large_snapshot_bytes()

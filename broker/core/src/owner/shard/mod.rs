@@ -261,7 +261,10 @@ impl<D: Sink> Shard<D> {
                 runtime.settings_memory = crate::state::memory::of_settings(&meta.settings);
                 runtime.meta = meta;
             }
-            None => drop(self.queues.insert(meta.id, Runtime::new(meta))),
+            None => {
+                self.next_seq.insert(meta.id, meta.first_seq());
+                self.queues.insert(meta.id, Runtime::new(meta));
+            }
         }
     }
 

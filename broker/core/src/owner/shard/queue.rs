@@ -226,6 +226,8 @@ pub(crate) struct Runtime {
     pub(crate) expected: BTreeMap<QueueId, Ends>,
     /// What a backup has yet to read.
     pub(crate) pin: Weak<Pin>,
+    /// Alive while its deletion is under way, for which it was found empty.
+    pub(crate) closing: Weak<()>,
     pub(crate) held_back: HeldBack,
     /// What its state is charged with.
     pub(crate) memory: crate::share::StateBytes,
@@ -249,9 +251,14 @@ impl Runtime {
             totals: QueueTotals::default(),
             expected: BTreeMap::new(),
             pin: Weak::new(),
+            closing: Weak::new(),
             held_back: HeldBack::default(),
             memory: Default::default(),
         }
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.strong_count() > 0
     }
 
     /// It has limits that what is confirmed never exceeds.

@@ -284,8 +284,8 @@ pub(crate) struct Registry {
     pub(crate) awaits_node: AtomicBool,
     /// Set until all nodes of the cluster are known to read format 3.
     is_mixed: AtomicBool,
-    /// Set until all nodes of the cluster are known to read balances in snapshots.
-    pub(crate) omits_balances: AtomicBool,
+    /// Set until all nodes of the cluster are known to read format 4.
+    pub(crate) awaits_format_4: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
     /// Set if any prefix has a bound.
@@ -307,6 +307,10 @@ impl Registry {
 
     pub(crate) fn set_older_nodes(&self, has_any: bool) {
         self.is_mixed.store(has_any, Ordering::Relaxed);
+    }
+
+    pub(crate) fn may_have_format_3(&self) -> bool {
+        self.awaits_format_4.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_older_nodes(&self) -> bool {

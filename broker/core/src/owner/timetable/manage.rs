@@ -117,8 +117,9 @@ impl Timetables {
                 asked.push((name, payer, answer));
                 self.advance(shard, queue);
             }
-            ScheduleCommand::List(selection, of_all, answer) => {
-                drop(answer.send(Ok(self.list(shard, (!of_all).then_some(queue), &selection))))
+            ScheduleCommand::List(selection, of_all, viewer, answer) => {
+                let only = (!of_all).then_some(queue);
+                drop(answer.send(Ok(self.list(shard, only, viewer.as_deref(), &selection))))
             }
         }
         self.set_timer(shard);
@@ -192,7 +193,7 @@ impl Timetables {
         name: &QueueName,
         next: usize,
     ) -> Option<Shown> {
-        let Schedule { definition, progress, .. } = shard.state.schedule(queue, name)?;
+        let Schedule { definition, progress, tenant, .. } = shard.state.schedule(queue, name)?;
         let times = Times::of(definition).ok().filter(|_| !progress.paused);
         let times = times.iter().flat_map(|of| of.all_after(progress.done_ms));
         let run = |run: Run| ScheduleRun {
@@ -217,13 +218,14 @@ impl Timetables {
             error: None,
         };
         let failed = || self.busy.get(&queue)?.failed.get(name).cloned();
-        Some((view, progress.stopped(shard.time.wall_ms()).or_else(failed)))
+        Some((view, progress.stopped(shard.time.wall_ms()).or_else(failed), tenant.clone()))
     }
 
     fn list(
         &self,
         shard: &Shard<impl Sink>,
         only: Option<QueueId>,
+        viewer: Option<&str>,
         ScheduleSelection { prefix, after, limit }: &ScheduleSelection,
     ) -> Vec<Shown> {
         let all = shard.state.timetables().filter(|(id, _)| only.is_none_or(|only| only == *id));
@@ -236,7 +238,11 @@ impl Timetables {
             let after = after.as_ref().filter(|of| of.0 == *queue);
             let from = after.map_or(Bound::Unbounded, |of| Bound::Excluded(&of.1));
             let rest = timetable.schedules.range::<QueueName, _>((from, Bound::Unbounded));
-            rest.map(move |(name, _)| (id, name))
+            let tenancy = &shard.shared.registry.tenancy;
+            rest.filter(move |(_, one)| {
+                tenancy.shows(viewer, queue.as_str(), one.tenant.as_deref())
+            })
+            .map(move |(name, _)| (id, name))
         });
         names.take(*limit).filter_map(|(id, name)| self.summary(shard, id, name, 1)).collect()
     }

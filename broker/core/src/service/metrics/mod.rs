@@ -23,12 +23,14 @@ use std::sync::atomic::Ordering::Relaxed;
 struct Text(String);
 
 /// A label's value. The format has no escape for other control characters than a newline, so they are spelled out, as `\u{1b}`.
-fn escaped(value: &str) -> String {
+#[doc(hidden)]
+#[must_use]
+pub fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for character in value.chars() {
         match character {
             '\\' | '"' | '\n' => text.extend(character.escape_default()),
-            _ if character.is_control() => {
+            _ if crate::name::is_disruptive(character) => {
                 text.push('\\');
                 text.extend(character.escape_unicode());
             }
@@ -71,7 +73,7 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
     text.family("build_info", "gauge", "1, with the version.");
     text.sample("build_info", &version, 1);
     let (broker, surveyed) = (&service.broker, service.broker.survey().await);
-    throttles::write(&mut text, &broker.throttles_within(&grant.prefix));
+    throttles::write(&mut text, &broker.throttles_for(grant));
     let records = broker.job_records(grant);
     // Many names take milliseconds: not on a thread that carries publishes.
     text.0 += &spawn_blocking(move || jobs::text(&records)).await.unwrap_or_default();

@@ -296,15 +296,7 @@ async fn take(
         Change::Keep(patch) => drop(client.keep_rates(patch).await?),
         Change::Declare(settings) => warn(&queue.declare_json(settings).await?),
         Change::Update(patch, revision) => warn(&queue.update(patch, Some(*revision)).await?),
-        Change::Delete => {
-            if !is_empty(&queue.show().await?.summary) {
-                return Err(Failure::new(Exit::Io, "it is not empty any more"));
-            }
-            if queue.delete().await? != Counts::default() {
-                let said = "it is deleted, with messages that came at the last moment";
-                return Err(Failure::new(Exit::Io, said));
-            }
-        }
+        Change::Delete => queue.delete_if_empty().await?,
         Change::Schedule(name, Some(new)) => drop(queue.set_schedule_json(name, new).await?),
         Change::Schedule(name, None) => drop(queue.delete_schedule(name).await?),
         Change::Routing(true, routing) => client.add_routing(routing).await?,

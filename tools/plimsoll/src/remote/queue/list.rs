@@ -107,11 +107,7 @@ pub(crate) fn in_words(concerns: &[String]) -> (anstyle::Style, String) {
 
 /// Text in one line without control characters, which could do anything to a terminal.
 pub(crate) fn printable(text: &str) -> String {
-    // These end a line, or turn the direction of what follows.
-    let moves = |char| matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars()
-        .map(|char| if char.is_control() || moves(char) { '\u{fffd}' } else { char })
-        .collect()
+    text.replace(plimsoll_broker::name::is_disruptive, "\u{fffd}")
 }
 
 /// Show a queue: messages, throughput, settings, and why publishers or receivers wait
