@@ -207,7 +207,7 @@ pub(crate) async fn serve(
         owned: Default::default(),
         failed: Default::default(),
         blocks: Default::default(),
-        stalled: Default::default(),
+        holding_off: Default::default(),
         celery_name: Default::default(),
         left: Default::default(),
         owed: Default::default(),
@@ -302,13 +302,8 @@ impl Connection {
         match end {
             Some(End::Gone) => return,
             Some(End::Asked) => {
-                // The reply says that all earlier publishes and acks are stored, except those at a queue that stays full.
-                let tasks = &mut self.tasks;
-                let stored = async {
-                    while tasks.len() >= Arc::strong_count(&link.stalled) {
-                        let _ = timeout(PATIENCE, tasks.join_next()).await;
-                    }
-                };
+                // The reply says that all earlier publishes and acks are stored.
+                let stored = async { while self.tasks.join_next().await.is_some() {} };
                 tokio::select! {
                     () = stored => {}
                     _ = self.from.read_u8() => return,
@@ -550,11 +545,14 @@ impl Connection {
                 let memory = account.charge(Use::Connections, CHANNEL);
                 while self.tasks.try_join_next().is_some() {}
                 let (commands, inbox) = mpsc::channel(256);
-                self.link
-                    .output
-                    .send(|out| drop(wire::method(out, channel, wire::reply_to(id)).long(b"")));
-                let work = channel::run(Arc::clone(&self.link), channel, inbox);
-                self.tasks.spawn(work.map(move |()| drop(memory)));
+                let link = Arc::clone(&self.link);
+                self.tasks.spawn(async move {
+                    link.until_holding_off(false).await;
+                    link.output
+                        .send(|out| drop(wire::method(out, channel, wire::reply_to(id)).long(b"")));
+                    Box::pin(channel::run(link, channel, inbox)).await;
+                    drop(memory);
+                });
                 self.channels.insert(channel, (commands, Expected::Method));
             }
             // Also after both sides have closed it at once.
@@ -582,8 +580,13 @@ impl Connection {
     /// Waits for room for a command. A publish also takes from the memory that all protocols share.
     async fn hold(&mut self, len: usize, is_publish: bool) -> Held {
         let size = u32::try_from(len + COMMAND_SIZE).unwrap_or(u32::MAX).min(WAITING_MAX);
-        let permit = Arc::clone(&self.link.waiting).acquire_many_owned(size).await.ok();
         let link = &self.link;
+        let permit = tokio::select! {
+            biased;
+            permit = Arc::clone(&link.waiting).acquire_many_owned(size) => permit.ok(),
+            // The client must get rid of all that it has sent, before it sees the close.
+            () = link.until_holding_off(true), if is_publish => None,
+        };
         if !is_publish {
             return Held { _permit: permit, ..Held::default() };
         }

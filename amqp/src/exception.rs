@@ -10,6 +10,8 @@ use std::fmt::Display;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Code(u16, &'static str);
 
+/// The protocol lets the client try again later.
+pub(crate) const NO_ROOM: Code = Code(311, "CONTENT_TOO_LARGE");
 pub(crate) const FORCED: Code = Code(320, "CONNECTION_FORCED");
 pub(crate) const ACCESS_REFUSED: Code = Code(403, "ACCESS_REFUSED");
 pub(crate) const NOT_FOUND: Code = Code(404, "NOT_FOUND");
@@ -41,7 +43,7 @@ impl Code {
 
 impl Exception {
     pub(crate) const fn ends_connection(&self) -> bool {
-        !matches!(self.code.0, 403..=406)
+        !matches!(self.code.0, 311 | 403..=406)
     }
 
     /// Writes the close of a channel, or of the connection for channel 0. `cause` is the method that failed.

@@ -58,8 +58,8 @@ pub(crate) struct Link {
     pub(crate) is_reserved: bool,
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
-    /// Each channel has a clone that has ended, and only waits for full queues.
-    pub(crate) stalled: Arc<()>,
+    /// How many channels were closed to hold their publisher off, and still have publishes or the client's reply to wait for.
+    pub(crate) holding_off: tokio::sync::watch::Sender<usize>,
     pub(crate) worker: Membership,
     /// The name of the Celery worker that it belongs to.
     pub(crate) celery_name: OnceLock<String>,
@@ -93,6 +93,11 @@ impl Link {
 
     pub(crate) fn owes_acks(&self) -> bool {
         !lock(&self.owed).is_empty()
+    }
+
+    /// Waits until a channel holds its publisher off, or until none does.
+    pub(crate) async fn until_holding_off(&self, wanted: bool) {
+        let _ = self.holding_off.subscribe().wait_for(|count| (*count > 0) == wanted).await;
     }
 
     pub(crate) fn is_blocked(&self) -> bool {

@@ -103,7 +103,7 @@ class Arguments(Case):
         until(lambda: self.queue("healthy")["messages"]["ready"] == 15)
         self.assertEqual([len(drain(worker, queue)) for queue in KINDS], [2, 2])
 
-    def test_a_close_does_not_wait_for_a_full_queue(self):
+    def test_a_close_waits_until_full_queues_have_stored_its_publishes(self):
         connection = self.connect()
         connection.channel().queue_declare("refusing", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
         self.full("strict")
@@ -113,9 +113,13 @@ class Arguments(Case):
         closing = threading.Thread(target=connection.close, daemon=True)
         closing.start()
         self.addCleanup(self.broker.program.close)
+        for queue, setting in [("strict", {"max_messages": 0}), ("deep", {"max_queue_depth": 9})]:
+            closing.join(4)
+            self.assertTrue(closing.is_alive(), queue)
+            self.broker.ask("PATCH", f"queue/{queue}", **setting)
         until(lambda: not closing.is_alive())
-        self.broker.ask("PATCH", "queue/strict", max_messages=0)
-        until(lambda: [self.queue(of)["messages"]["ready"] for of in ("refusing", "strict", "deep")] == [1, 3, 3])
+        self.restart()
+        self.assertEqual([self.queue(name)["messages"]["ready"] for name in ("refusing", "strict", "deep")], [1, 3, 3])
 
     def test_eleven_priorities_are_kept_apart(self):
         channel = self.channel()

@@ -6,10 +6,11 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 
 import amqp
-from case import LONG, Case, take
+from case import LONG, Case, drain, take
 from celery import Celery, group
 from pika import BasicProperties
 from testkit import DEADLINE_SECONDS, Program, until
@@ -80,6 +81,40 @@ class Frameworks(Workers):
         self.until_noted([50])
         self.restart()
         self.until_noted(range(500))
+
+    def send_until_held_off(self, make_room):
+        """Celery's own defaults have no confirms, and break a connection that is not read for a second."""
+        app, sent, has_room = self.app(), [], threading.Event()
+
+        def publish():
+            while not has_room.is_set():
+                sent.append(app.send_task("celery_tasks.note", (0, "x" * 20_000), ignore_result=True).id)
+
+        publisher = threading.Thread(target=publish, daemon=True)
+        publisher.start()
+        until(self.is_blocked, LONG)
+        time.sleep(2)
+        before = len(sent)
+        time.sleep(3)
+        self.assertEqual(len(sent), before)
+        has_room.set()
+        make_room()
+        publisher.join(LONG)
+        self.assertFalse(publisher.is_alive())
+        until(lambda: self.queue("celery")["messages"]["ready"] >= len(sent))
+        channel = self.channel()
+        self.assertEqual([channel.basic_get("celery", auto_ack=True)[1].correlation_id for _ in sent], sent)
+        self.assertEqual(drain(channel, "celery"), [])
+
+    def test_celery_without_confirms_waits_on_a_full_disk(self):
+        self.use_small_disk()
+        self.channel("celery")
+        filler, _ = self.fill_disk()
+        self.send_until_held_off(lambda: filler.truncate(0))
+
+    def test_celery_without_confirms_waits_at_a_full_queue(self):
+        self.full("celery", max_messages=10)
+        self.send_until_held_off(lambda: self.broker.ask("PATCH", "queue/celery", max_messages=0))
 
     def test_an_operators_throttle_holds_for_celery(self):
         app, limit = self.app(), {"count": 9, "per_ms": 3_600_000}

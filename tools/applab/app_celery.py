@@ -1,4 +1,4 @@
-"""The application for Celery, with the settings of docs/guides/from-rabbitmq.md."""
+"""The application for Celery, with the settings of docs/guides/from-rabbitmq.md, or with OWN_DEFAULTS only a URL."""
 # Celery has no type annotations.
 # mypy: disable-error-code="import-untyped, untyped-decorator, no-untyped-call"
 
@@ -13,9 +13,10 @@ from celery import Celery, Task, group
 from jobs import PARTS, PAYLOAD, note, queue_for, queues
 
 app = Celery("app_celery", broker=os.environ["AMQP_URL"], backend="rpc://")
-app.conf.broker_transport_options = {"confirm_publish": True, "socket_settings": {socket.TCP_USER_TIMEOUT: 0}}
-app.conf.task_acks_late = True
-app.conf.worker_prefetch_multiplier = 1
+if "OWN_DEFAULTS" not in os.environ:
+    app.conf.broker_transport_options = {"confirm_publish": True, "socket_settings": {socket.TCP_USER_TIMEOUT: 0}}
+    app.conf.task_acks_late = True
+    app.conf.worker_prefetch_multiplier = 1
 
 
 @app.task

@@ -1,4 +1,4 @@
-"""The application for Dramatiq, with confirms. It has no backend for results over AMQP, so a callback gets them."""
+"""The application for Dramatiq, with confirms unless OWN_DEFAULTS is set. It has no backend for results over AMQP, so a callback gets them."""
 # The linters' environment lacks Dramatiq.
 # mypy: disable-error-code="import-not-found, untyped-decorator"
 
@@ -11,7 +11,7 @@ from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.middleware import CurrentMessage
 from jobs import PARTS, PAYLOAD, note, queue_for, queues
 
-broker = RabbitmqBroker(url=os.environ["AMQP_URL"], confirm_delivery=True)
+broker = RabbitmqBroker(url=os.environ["AMQP_URL"], confirm_delivery="OWN_DEFAULTS" not in os.environ)
 broker.add_middleware(CurrentMessage())
 dramatiq.set_broker(broker)
 for queue in queues():

@@ -1,6 +1,8 @@
 """A backlog fills the disk while the workers are down. Then they start, and the web publishers take whatever room they free."""
 
+import os
 from signal import SIGKILL, SIGTERM
+from unittest.mock import patch
 
 from application import FRAMEWORKS
 from case import Case
@@ -8,6 +10,7 @@ from case import Case
 
 class Short(Case):
     def test_all_frameworks(self) -> None:
+        self.enterContext(patch.dict(os.environ, OWN_DEFAULTS="1"))
         with self.running(nodes=1, mebibytes=128):
             self.brokers.take_space(56)
             shop = self.deploy(FRAMEWORKS)

@@ -18,8 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A queue that is unavailable for longer is tried less often.
 const FAILOVER_MAX: Duration = Duration::from_secs(60);
-/// A close is answered when full queues have taken nothing for so long.
-const STALL: Duration = Duration::from_secs(3);
 /// Between two tries while a queue has no leader.
 pub(super) const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
 /// No more batches begin while so many bytes are under way.
@@ -67,8 +65,6 @@ struct Line {
     under_way: u64,
     /// It waits for the queue's consumers, and cannot be nacked.
     is_full: bool,
-    /// Since when its queue has taken nothing.
-    stalled: Option<Instant>,
     /// What its queue refuses again goes to the dead-letter exchange.
     diverts: bool,
     /// While it is full, these say which queues' acks wait for it, and for which full queues its own acks wait.
@@ -88,11 +84,9 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Whether all wait for consumers that do not come.
-    pub(super) fn are_stalled(&self) -> bool {
-        let is_stalled =
-            |of: &Line| of.is_full && of.stalled.is_some_and(|at| at.elapsed() >= STALL);
-        !self.all.is_empty() && self.all.values().all(is_stalled)
+    /// Whether any copy waits for another try.
+    pub(super) fn are_refused(&self) -> bool {
+        self.all.values().any(|line| line.awaited.is_some())
     }
 
     pub(super) fn has(&self, queue: &QueueName) -> bool {
@@ -168,8 +162,10 @@ async fn store(
             messages.len()
         ];
     }
+    // A queue's depth is there to slow a publisher down, which is no reason to lose what it has left behind.
+    let passes_depth = role == Role::WorkerOfQueue || is_last_chance;
     let for_job =
-        (role > Role::Publisher).then(|| link.caller.for_job(role == Role::WorkerOfQueue));
+        (role > Role::Publisher || passes_depth).then(|| link.caller.for_job(passes_depth));
     let caller = for_job.as_ref().unwrap_or(&link.caller);
     let moving = is_last_chance.then(|| caller.moving());
     let caller = moving.as_ref().unwrap_or(caller);
@@ -281,7 +277,7 @@ impl Channel {
             let (Verdict::TryAgain(pause), Err(error)) = (&verdict, &result) else {
                 self.decide(copy.number, &verdict);
                 if again.is_empty() {
-                    (line.pause, line.stalled) = (Duration::ZERO, None);
+                    line.pause = Duration::ZERO;
                 }
                 failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
                 continue;
@@ -299,8 +295,6 @@ impl Channel {
             copy.may_exceed |= exceeds_now;
             if again.is_empty() {
                 line.is_full = is_full;
-                line.stalled.take_if(|_| exceeds_now);
-                line.stalled.get_or_insert(now);
                 line.pause = if privilege > line.privilege || exceeds_now {
                     Duration::ZERO
                 } else if lacks_room {

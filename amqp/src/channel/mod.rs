@@ -2,6 +2,7 @@
 
 mod consume;
 mod declare;
+mod hold_off;
 mod leases;
 mod lines;
 mod overflow;
@@ -112,6 +113,8 @@ struct Channel {
     has_failed: bool,
     /// It delivers no more.
     is_ending: bool,
+    /// The broker has closed it too, but takes the publishes that were on their way.
+    holds_off: bool,
 }
 
 /// Runs a channel until its commands have ended and all of them are done.
@@ -135,9 +138,10 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         last_queue: String::new(),
         has_failed: false,
         is_ending: false,
+        holds_off: false,
     };
     let (mut is_open, mut owes_reply) = (true, false);
-    let (work, mut stalled) = (channel.work.clone(), None);
+    let work = channel.work.clone();
     while is_open || !channel.waiting.is_empty() || !channel.is_written() {
         tokio::select! {
             Some(done) = work.next() => work.beside(channel.done(done)).await,
@@ -154,13 +158,6 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
             else => break,
         }
         work.beside(channel.advance()).await;
-        if !is_open && channel.unacked.is_idle() && channel.lines.are_stalled() {
-            // Its publishes go on waiting, but its client does not.
-            stalled.get_or_insert_with(|| Arc::clone(&channel.link.stalled));
-            if std::mem::take(&mut owes_reply) {
-                channel.confirm_close();
-            }
-        }
     }
     if owes_reply {
         channel.confirm_close();
@@ -188,13 +185,14 @@ impl Channel {
 
     /// Returns where the frames end, if they are sent.
     fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
-        (!self.has_failed).then(|| self.link.output.send(write))?
+        (!self.has_failed && !self.holds_off).then(|| self.link.output.send(write))?
     }
 
     /// The same, with a body after those frames.
     fn send_content(&self, body: &Bytes, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
         let to = (self.number, self.link.terms.frame_max);
-        (!self.has_failed).then(|| self.link.output.send_content(to, body, write))?
+        (!self.has_failed && !self.holds_off)
+            .then(|| self.link.output.send_content(to, body, write))?
     }
 
     fn method(&self, id: Id, fields: impl FnOnce(Writer<'_>) -> Writer<'_>) {
@@ -212,6 +210,7 @@ impl Channel {
         match command {
             Command::Close => {}
             _ if self.has_failed => self.discard(&command),
+            Command::Request(..) if self.holds_off => {}
             Command::Settle { id, tag, multiple, outcome } => {
                 if let Err(exception) = self.settle(tag, multiple, outcome) {
                     // In its turn, so that the publishes before it count. A commit after it must not take effect.
@@ -276,6 +275,7 @@ impl Channel {
         }
         self.send_acks();
         self.start_publishes();
+        self.hold_off_if_needed();
         self.start_settles();
         // Deliveries without acks would keep a commit waiting.
         if !self.is_committing() && !self.link.queues.is_draining.load(Relaxed) {
@@ -433,6 +433,9 @@ impl Drop for Channel {
         self.publishes.lose(0);
         self.release_acks();
         self.link.channels.fetch_sub(1, Relaxed);
+        if self.holds_off {
+            self.link.holding_off.send_modify(|count| *count -= 1);
+        }
         let waiting = self.waiting.iter().filter(|command| matches!(command, Command::Publish(..)));
         self.link.note_lost(waiting.count() + self.publishes.len());
     }
