@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -281,7 +282,7 @@ def run_containers(containers: list[Container]) -> None:
 
 
 def check_compose() -> None:
-    variables = {**os.environ, "CLUSTER_SECRET": SECRET}
+    variables = {**os.environ, "CLUSTER_SECRET": SECRET, "BOOTSTRAP": "true"}
     for file in sorted(PACKAGING.glob("compose/*.yaml")):
         project = json.loads(run("docker-compose", "--file", file, "config", "--format", "json", env=variables))
         containers = []
@@ -310,9 +311,10 @@ def accepted_by_kubernetes() -> dict[str, Any]:
         wait_for("https://queue.example.com:6443/readyz", program)
         run(*kubectl, "create", "namespace", "shop")
         run(*kubectl, "label", "namespace", "shop", "pod-security.kubernetes.io/warn=restricted")
-        guide = [line for line in guide_block("containers.md", "bash").replace("\\\n", "").splitlines() if " rollout " not in line]
+        lines = guide_block("containers.md", "bash").replace("\\\n", "").splitlines()
+        guide = takewhile(lambda line: " rollout " not in line, lines)
         run("bash", "-ec", "\n".join(guide).replace("kubectl", " ".join(kubectl)), cwd=ROOT, env={**os.environ, "CLUSTER_SECRET": SECRET})
-        items = json.loads(run(*kubectl, "get", "statefulsets,services,secrets", "--output=json"))["items"]
+        items = json.loads(run(*kubectl, "get", "statefulsets,services,secrets,configmaps", "--output=json"))["items"]
     return {f"{item['kind']}/{item['metadata']['name']}": item.get("spec") or item["data"] for item in items}
 
 
@@ -336,7 +338,10 @@ def check_kubernetes() -> None:
     for number in range(stateful["replicas"]):
         fields, variables = {"metadata.name": f"plimsoll-{number}", "metadata.namespace": "shop"}, dict[str, str]()
         for entry in spec["env"]:
-            value = entry.get("value") or fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
+            if named := entry.get("valueFrom", {}).get("configMapKeyRef"):
+                value = objects[f"ConfigMap/{named['name']}"][named["key"]]
+            else:
+                value = entry.get("value") or fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
             for earlier, text in variables.items():
                 value = value.replace(f"$({earlier})", text)
             variables[entry["name"]] = value

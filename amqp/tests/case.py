@@ -155,7 +155,7 @@ class Cluster(Case):
         secret.write(b"0123456789abcdef" * 2)
         for port, address in zip(self.ports, addresses, strict=True):
             flags = ["--amqp", f"127.0.0.1:{port}", "--cluster", address, "--secret-file", secret.name, *self.flags()]
-            self.nodes.append(Broker(flags=flags + (["--join", addresses[0]] if self.nodes else []), prepare=self.prepare))
+            self.nodes.append(Broker(flags=flags + (["--join", addresses[0]] if self.nodes else ["--bootstrap"]), prepare=self.prepare))
         self.wait_until_whole()
 
     def flags(self):

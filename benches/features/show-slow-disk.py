@@ -44,11 +44,13 @@ def start_cluster(program: str, scratch: Path, stack: ExitStack) -> list[Broker]
     subprocess.run(compiler, input=LIBRARY, text=True, check=True)
     secret.touch(0o600)
     secret.write_text(os.urandom(32).hex())
-    nodes, flags = [], ["--secret-file", str(secret)]
+    nodes: list[Broker] = []
+    flags = ["--secret-file", str(secret)]
     for command in (["env", f"LD_PRELOAD={library}", program], [program], [program]):
         with socket.create_server(("127.0.0.1", 0)) as free:
             address = f"127.0.0.1:{free.getsockname()[1]}"
-        nodes.append(stack.enter_context(closing(Broker(*command, flags=[*flags, "--cluster", address]))))
+        own = ["--cluster", address, *([] if nodes else ["--bootstrap"])]
+        nodes.append(stack.enter_context(closing(Broker(*command, flags=flags + own))))
         flags += ["--join", address]
     subprocess.run([program, "cluster", "status", "--wait", "--timeout", "40s", "--url", nodes[0].url], check=True, capture_output=True)
     return nodes

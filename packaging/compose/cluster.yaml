@@ -5,6 +5,8 @@ x-settings: &settings
   # The names that clients use, beside localhost. Others get 421.
   PLIMSOLL_BROKER__HOSTS: plimsoll-1,plimsoll-2,plimsoll-3
   PLIMSOLL_CLUSTER__JOIN: plimsoll-1:7274,plimsoll-2:7274,plimsoll-3:7274
+  # Set BOOTSTRAP=true only for the first start.
+  PLIMSOLL_CLUSTER__BOOTSTRAP: ${BOOTSTRAP:-false}
 
 # The nodes wait for each other, so none may have depends_on for another.
 x-node: &node

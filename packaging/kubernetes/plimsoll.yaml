@@ -88,6 +88,9 @@ spec:
               value: $(POD).plimsoll-nodes:7274
             - name: PLIMSOLL_CLUSTER__JOIN
               value: plimsoll-0.plimsoll-nodes:7274,plimsoll-1.plimsoll-nodes:7274,plimsoll-2.plimsoll-nodes:7274
+            # This ConfigMap exists only during the first start.
+            - name: PLIMSOLL_CLUSTER__BOOTSTRAP
+              valueFrom: { configMapKeyRef: { name: plimsoll-bootstrap, key: bootstrap, optional: true } }
             # The names that clients use. Others get 421.
             - name: PLIMSOLL_BROKER__HOSTS
               value: plimsoll,plimsoll.$(NAMESPACE),plimsoll.$(NAMESPACE).svc,plimsoll.$(NAMESPACE).svc.cluster.local,$(POD).plimsoll-nodes

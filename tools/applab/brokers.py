@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from proxies import proxy_command
-from testkit import Broker, Connection, Program, make_certificate, until
+from testkit import Broker, Connection, Program, bootstrap, make_certificate, until
 
 
 def mount_disk(stack: ExitStack, directory: Path, mebibytes: int) -> None:
@@ -52,7 +52,7 @@ class Brokers:
         for nth in range(count):
             flags = ["--amqp", self._amqp[nth], "--admin-token-file", str(secret)]
             if count > 1:
-                flags += ["--cluster", peers[nth], "--secret-file", str(secret), *(["--join", peers[0]] if nth else [])]
+                flags += ["--cluster", peers[nth], "--secret-file", str(secret), *(["--join", peers[0]] if nth else bootstrap(program))]
             self._add_node(stack, scratch / f"disk{nth}", mebibytes, flags)
         self._wait_until_whole()
 

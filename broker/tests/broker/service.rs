@@ -29,6 +29,7 @@ async fn cluster() -> Vec<Served> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut options = ClusterOptions::new(listener, address.clone(), &[b'x'; 32]).unwrap();
+        options.bootstrap = join.is_empty();
         options.join = std::mem::replace(&mut join, vec![address]);
         let broker = Broker::start_in_cluster(on_disk(&disk(seed)), options).await.unwrap();
         nodes.push(Served::over(broker, tempfile::tempdir().unwrap(), |_| {}));

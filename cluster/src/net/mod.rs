@@ -40,9 +40,11 @@ pub struct Options {
     pub about: About,
     /// The cluster's secret.
     pub secret: Secret,
-    /// Addresses of members. A new node joins through them, or founds a cluster if there are none. New nodes that all have the
-    /// same list, with their own addresses in it, found one together. A member looks there for nodes that have moved.
+    /// Addresses of members. A new node joins through them, and a member looks there for nodes that have moved.
     pub join: Vec<String>,
+    /// Whether a new node may found a cluster: alone if `join` is empty, or with the other new nodes if all have the same list, with
+    /// their own addresses in it.
+    pub bootstrap: bool,
     /// For how long a new node tries to join.
     pub join_timeout: Duration,
     /// Times and sizes.

@@ -60,8 +60,8 @@ pub(super) async fn keep_runs(greeter: &Greeter, engine: Node, end: impl Future)
 }
 
 /// Waits until this node may found the cluster: it has the first of the addresses to join, and all others have said that they are new.
-async fn may_found(dialer: &Dialer, Options { join, about, .. }: &Options) {
-    if join.iter().min().is_some_and(|first| *first != about.address) {
+async fn may_found(dialer: &Dialer, Options { join, about, bootstrap, .. }: &Options) {
+    if !bootstrap || join.iter().min().is_some_and(|first| *first != about.address) {
         return std::future::pending().await;
     }
     if planted::is(Fault::EmptyFounderFoundsAgain) {
@@ -115,7 +115,7 @@ pub(super) async fn take(
                 let ask = identity.ask(options.about.clone());
                 contacts(may).iter().for_each(|to| links.send(to, &ask));
             }
-            () = &mut end, if !options.join.is_empty() => {
+            () = &mut end, if !options.join.is_empty() || !options.bootstrap => {
                 let silent = format!("no answer; that node must be able to reach both this node at {own} and a majority of the cluster's nodes");
                 let said = |to: &String| format!("{to}: {}", failure(&links.failures, to, None).as_ref().unwrap_or(&silent));
                 return Err(StartError::Unanswered(Vec::from_iter(contacts(may).iter().map(said)).join("; ")));

@@ -52,6 +52,7 @@ impl Host {
             about: About::new(address.clone(), String::new()),
             secret: Secret::new(&[b'a'; 32]).unwrap(),
             join: others.iter().map(|other| other.address.clone()).collect(),
+            bootstrap: true,
             join_timeout: LONG,
             tuning: Tuning { snapshot_bytes: SNAPSHOT_BYTES, cache_bytes: 0, ..Tuning::default() },
         };

@@ -54,6 +54,7 @@ async fn start_with(
         about: About::new(address.clone(), String::new()),
         secret: Secret::new(&[b'a'; 32]).unwrap(),
         join: join.iter().map(|&address| address.to_owned()).collect(),
+        bootstrap: true,
         join_timeout: Duration::from_secs(120),
         tuning: Tuning::default(),
     };

@@ -176,6 +176,7 @@ impl Node {
         let cluster = ClusterOptions::new(for_nodes, settings.address(machine), &[b's'; 32]);
         let mut cluster = cluster.map_err(anyhow::Error::msg)?;
         cluster.sync_after = settings.sync_after;
+        cluster.bootstrap = self.state().number.is_none();
         if settings.one_command_line || machine > 1 || self.state().number.is_some() {
             cluster.join = (1..=settings.nodes).map(|other| settings.address(other)).collect();
         }

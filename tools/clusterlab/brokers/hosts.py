@@ -8,7 +8,7 @@ import signal
 import subprocess
 import uuid
 
-from testkit import serve, until
+from testkit import bootstrap, serve, until
 
 MKFS = {"ext4": "mkfs.ext4 -q -m 0", "xfs": "mkfs.xfs -q", "xfs-parent": "mkfs.xfs -q -n parent=1"}
 
@@ -62,7 +62,7 @@ class Host:
         if clock:
             env.update(LD_PRELOAD=glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0], FAKETIME=clock)
         contacts = join or [host for host in lab.hosts if host is not self and self.number > 1]
-        join = ["--join", ",".join(f"{host.ip}:7273" for host in contacts)] if contacts else []
+        join = ["--join", ",".join(f"{host.ip}:7273" for host in contacts)] if contacts else bootstrap(lab.program)
         flags = ["--plain", "--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
         flags += [] if lab.is_alone else ["--cluster", f"{self.ip}:7273", "--secret-file", lab.cluster_secret, *join]
         # As on machines of their own, no node can compare its boot time with that of another.

@@ -20,6 +20,7 @@ pub(crate) fn play() -> Option<Duration> {
             about: About::new(address.clone(), String::new()),
             secret: Secret::new(b"only for the nodes of the cluster lab").unwrap(),
             join: Vec::new(),
+            bootstrap: true,
             join_timeout: Duration::from_secs(60),
             tuning: Tuning::default(),
         };

@@ -255,6 +255,12 @@ class Broker:
         self._scratch.cleanup()
 
 
+def bootstrap(program: str) -> list[str]:
+    """The flags that let a program start a new cluster. Earlier releases need none."""
+    usage = subprocess.run([program, "serve", "--help"], check=True, capture_output=True, text=True).stdout
+    return ["--bootstrap"] if "--bootstrap" in usage else []
+
+
 def start_cluster(
     program: str,
     stack: ExitStack,
@@ -265,11 +271,13 @@ def start_cluster(
     """`command` gives the command that runs the program, once for each node."""
     secret = stack.enter_context(tempfile.NamedTemporaryFile("w"))
     print(os.urandom(32).hex(), file=secret, flush=True)
-    nodes, flags = [], ["--secret-file", secret.name, *more]
+    nodes: list[Broker] = []
+    flags = ["--secret-file", secret.name, *more]
     for _ in range(3):
         with socket.create_server(("127.0.0.1", 0)) as free:
             address = f"127.0.0.1:{free.getsockname()[1]}"
-        nodes.append(stack.enter_context(closing(Broker(*command(program), flags=[*flags, "--cluster", address], prepare=prepare))))
+        own = ["--cluster", address, *([] if nodes else bootstrap(program))]
+        nodes.append(stack.enter_context(closing(Broker(*command(program), flags=flags + own, prepare=prepare))))
         flags += ["--join", address]
     subprocess.run([program, "cluster", "status", "--wait", "--timeout", "40s", "--url", nodes[0].url], check=True, capture_output=True)
     return nodes

@@ -143,6 +143,7 @@ impl System for Plimsoll {
                 command.arg("--data").arg(server.data(node));
                 command.args(["--cluster", &address(server.cluster_ports[node])]);
                 command.arg("--secret-file").arg(file("secret"));
+                command.args((node == 0).then_some("--bootstrap"));
             }
             if node > 0 {
                 server.listens(server.ports[0]).await?;

@@ -59,7 +59,7 @@ Examples:
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
   plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
   plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml
-  plimsoll serve --cluster 10.0.0.1:7274 --secret-file secret --admin-token-file token")]
+  plimsoll serve --cluster 10.0.0.1:7274 --bootstrap --secret-file secret --admin-token-file token")]
 pub(crate) struct Serve {
     #[command(flatten)]
     pub(crate) flags: BrokerFlags,
@@ -251,7 +251,7 @@ async fn cluster_options(
     settings: ClusterSettings,
     secrets: &mut Secrets,
 ) -> Result<ClusterOptions, Failure> {
-    let ClusterSettings { listen, address, join, zone, sync_after, .. } = settings;
+    let ClusterSettings { listen, address, join, bootstrap, zone, sync_after, .. } = settings;
     let failed = |error| {
         Failure::new(Exit::Io, format!("cannot listen on {listen} for other nodes: {error}"))
     };
@@ -264,7 +264,8 @@ async fn cluster_options(
         let accepted = options.accept_secret(&second);
         accepted.map_err(|why| secrets::wrong("cluster.second_secret_file", &why))?;
     }
-    (options.join, options.zone, options.sync_after) = (join, zone, sync_after);
+    (options.join, options.bootstrap) = (join, bootstrap);
+    (options.zone, options.sync_after) = (zone, sync_after);
     Ok(options)
 }
 

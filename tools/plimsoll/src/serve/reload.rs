@@ -80,7 +80,8 @@ fn read_cluster(
         return Err(wrong("broker.data", "a node of a cluster has one data directory"));
     }
     secrets.read_cluster(&cluster)?;
-    Ok(Some((cluster, settings.shown)))
+    // The signal is the operator's explicit request.
+    Ok(Some((ClusterSettings { bootstrap: true, ..cluster }, settings.shown)))
 }
 
 async fn take_port(

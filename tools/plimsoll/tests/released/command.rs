@@ -104,7 +104,7 @@ fn metrics(in_cluster: bool) -> BTreeSet<String> {
     if in_cluster {
         let secret = scratch.path().join("secret");
         std::fs::write(&secret, "a secret for this test and for nothing else").unwrap();
-        serve.args(["--cluster", "127.0.0.1:0", "--secret-file"]).arg(secret);
+        serve.args(["--cluster", "127.0.0.1:0", "--bootstrap", "--secret-file"]).arg(secret);
     }
     let mut child = serve.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut line = String::new();

@@ -164,17 +164,39 @@ pub(in crate::broker) async fn join(
     options: ClusterOptions,
     broker @ BrokerOptions { node: engine_options, payload_max, .. }: &BrokerOptions,
 ) -> Result<Arc<Cluster>, StartError> {
-    let ClusterOptions { listener, address, zone, join, join_timeout, sync_after, secret } =
-        options;
+    let ClusterOptions {
+        listener,
+        address,
+        zone,
+        join,
+        bootstrap,
+        join_timeout,
+        sync_after,
+        secret,
+    } = options;
     let (engine, own) = (keeper.node.clone(), keeper.catalogue.clone());
     let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
     check_disk(disk, crate::broker::large::inline_max(*payload_max))?;
     let layout = layout(engine_options.record_max);
     let (founds, of) = (join.is_empty(), engine.clone());
+    let is_listed = join.contains(&address);
     let mirrors = spawn_blocking(move || {
         let is_new = !Identity::is_seated(&of).map_err(data)?;
         let mut claims = Claims::new();
-        if is_new && founds {
+        if bootstrap && !is_new {
+            tracing::warn!(
+                "this node already belongs to a cluster; remove --bootstrap, or it may start a second cluster if it loses its data"
+            );
+        } else if !bootstrap && is_new && is_listed {
+            tracing::info!(
+                "this node waits for its cluster; to start a new one, give the nodes --bootstrap once"
+            );
+        }
+        if is_new && founds && !bootstrap {
+            return Err(data(
+                "this node belongs to no cluster: give --join with the address of a member, or --bootstrap once to start a new cluster",
+            ));
+        } else if is_new && founds {
             check_founder(&own)?;
             claims = check_shards(&own, &of, &files)?;
         } else if is_new {
@@ -196,7 +218,8 @@ pub(in crate::broker) async fn join(
     let snapshot_bytes =
         (disk / 512).min(engine_options.segment_size / 2).clamp(256 << 10, usual.snapshot_bytes);
     let tuning = Tuning { snapshot_bytes, sync_after, ..usual };
-    let options = Options { about: About::new(address, zone), secret, join, join_timeout, tuning };
+    let options =
+        Options { about: About::new(address, zone), secret, join, bootstrap, join_timeout, tuning };
     let machines = mirrors.clone();
     let make = move |shard, copy| machines.machine(shard, copy);
     let (running, visits) =

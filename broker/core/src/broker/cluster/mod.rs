@@ -57,9 +57,11 @@ pub struct ClusterOptions {
     pub address: String,
     /// Nodes that may fail together have the same one.
     pub zone: String,
-    /// Addresses of members. A new node joins through them, or founds a cluster if there are none. New nodes that all have the
-    /// same list, with their own addresses in it, found one together.
+    /// Addresses of members, through which a new node joins.
     pub join: Vec<String>,
+    /// Whether a new node may found a cluster: alone if `join` is empty, or with the other new nodes if all have the same list, with
+    /// their own addresses in it. Set it only for the first start, because a node that has lost its data is new too.
+    pub bootstrap: bool,
     /// For how long a new node tries to join; a minute by default.
     pub join_timeout: Duration,
     /// After so long in trouble a copy is out of sync, and after so long without it is in sync again; 30 s by default.
@@ -78,6 +80,7 @@ impl ClusterOptions {
             address,
             zone: String::new(),
             join: Vec::new(),
+            bootstrap: false,
             join_timeout: Duration::from_secs(60),
             sync_after: plimsoll_cluster::Tuning::default().sync_after,
             secret: Secret::new(secret)?,

@@ -125,6 +125,7 @@ fn start(dir: &Path, node: usize) -> io::Result<Node> {
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(Stdio::null());
+    command.args((node == 1 && !dir.join("node-2").exists()).then_some("--bootstrap"));
     command.stderr(File::options().create(true).append(true).open(&log)?);
     #[cfg(target_os = "linux")]
     {

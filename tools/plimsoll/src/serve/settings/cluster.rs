@@ -14,6 +14,7 @@ pub(crate) struct ClusterSettings {
     /// How other nodes reach it, if not by `listen`.
     pub(crate) address: Option<String>,
     pub(crate) join: Vec<String>,
+    pub(crate) bootstrap: bool,
     pub(crate) secret_file: PathBuf,
     pub(crate) second_secret_file: Option<PathBuf>,
     pub(crate) zone: String,
@@ -34,6 +35,7 @@ pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, 
     let what = "the host and cluster port of a node, such as \"queue-1:7274\"";
     let address = from.text("cluster.address", Value::Null, what, host_and_port)?;
     let join = from.list("cluster.join", &[], what, host_and_port)?.unwrap_or_default();
+    let bootstrap = from.switch("cluster.bootstrap")?;
     let secret_file = from.file("cluster.secret_file")?;
     let second_secret_file = from.file("cluster.second_secret_file")?;
     let is_zone = |text: &&str| text.len() <= 64 && !text.contains(char::is_control);
@@ -47,7 +49,12 @@ pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, 
         Err(Failure::usage(format!("{field}: {why}")).with("field", field))
     };
     Ok(match (listen, secret_file) {
-        (None, None) if join.is_empty() && address.is_none() && second_secret_file.is_none() => {
+        (None, None)
+            if join.is_empty()
+                && !bootstrap
+                && address.is_none()
+                && second_secret_file.is_none() =>
+        {
             Ok(None)
         }
         (None, _) => wrong(
@@ -70,6 +77,7 @@ pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, 
                 listen,
                 address,
                 join,
+                bootstrap,
                 secret_file,
                 second_secret_file,
                 zone,

@@ -39,14 +39,15 @@ pub(crate) struct BrokerFlags {
     /// Accept the token in this file as an admin token
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
-    /// Run as a node of a cluster, and listen on this address for the other nodes. Without --join the node starts a new cluster: see
-    /// docs/operating/cluster.md
+    /// Run as a node of a cluster, and listen on this address for the other nodes: see docs/operating/cluster.md
     #[arg(long, value_name = "ADDR", value_parser = address)]
     cluster: Option<SocketAddr>,
-    /// Join a cluster through a member's --cluster address. Only an empty node can join. To start a new cluster, give every node the same
-    /// list of all nodes' addresses
+    /// Join a cluster through a member's --cluster address. Only an empty node can join.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
+    /// Start a new cluster with this node, or with all nodes of --join if they have the same list. Give it only at the first start
+    #[arg(long)]
+    bootstrap: bool,
     /// The file with the secret that all nodes of the cluster share
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
@@ -114,6 +115,7 @@ impl BrokerFlags {
         set("--data", DATA, json!((!data.is_empty()).then_some(data)));
         set("--cluster", "cluster.listen", json!(self.cluster));
         set("--join", "cluster.join", json!((!self.join.is_empty()).then_some(&self.join)));
+        set("--bootstrap", "cluster.bootstrap", json!(self.bootstrap.then_some(true)));
         set("--secret-file", "cluster.secret_file", json!(self.secret_file));
         set("--threads", "broker.threads", json!(self.threads));
         set("--admin-token-file", "access.admin_token_file", json!(self.admin_token_file));

@@ -3,6 +3,7 @@
 use super::THROTTLES;
 use super::nodes::{Nodes, ask_once, send};
 use crate::support::run;
+use crate::support::served::Running;
 use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -210,13 +211,25 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
     serve(&nodes, 4, &nodes.flags(4)).exits(3).says(&["a copy of node", &nodes.address(3)]);
     nodes.kill(1);
     std::fs::remove_dir_all(nodes.home(1)).unwrap();
-    serve(&nodes, 1, &nodes.own_flags(1))
+    serve(&nodes, 1, &(nodes.own_flags(1) + " --bootstrap"))
         .exits(3)
         .says(&["a cluster with this secret already exists", "--join"]);
     std::fs::remove_dir_all(nodes.home(1)).unwrap();
     nodes.start_together(&[1]);
     assert_eq!(nodes.view(1)["node"], 4);
     nodes.ask(1, "GET /queue/jobs", "").has(200);
+}
+
+#[test]
+fn an_empty_node_starts_no_cluster_unless_it_is_told_to() {
+    let mut nodes = Nodes::none();
+    serve(&nodes, 1, &nodes.own_flags(1)).exits(3).says(&["--join", "--bootstrap"]);
+    nodes.start(1);
+    nodes.ask(1, "PUT /queue/jobs", "{}").has(201);
+    nodes.kill(1);
+    // A member needs neither flag.
+    nodes.adopt(1, Running::new(&nodes.own_flags(1), &nodes.home(1), &[]));
+    until("it serves", || ask_once(nodes.url(1), "GET /queue/jobs", "").status == 200);
 }
 
 #[test]

@@ -77,7 +77,7 @@ impl Nodes {
         format!("{}:7273", self.network.host(node))
     }
 
-    /// Those of a founder.
+    /// Without those that say which cluster it belongs to.
     pub(crate) fn own_flags(&self, node: usize) -> String {
         let (address, secret) = (self.address(node), self.dir.path("secret"));
         format!("--listen 127.0.0.1:0 --cluster {address} --secret-file {}", secret.display())
@@ -85,7 +85,8 @@ impl Nodes {
 
     pub(crate) fn flags(&self, node: usize) -> String {
         let join = self.alive().map(|of| format!(" --join {}", self.address(of)));
-        self.own_flags(node) + &String::from_iter(join)
+        let join = String::from_iter(join);
+        self.own_flags(node) + if join.is_empty() { " --bootstrap" } else { &join }
     }
 
     /// A new node, or one that was stopped. Returns when it serves.
@@ -108,7 +109,10 @@ impl Nodes {
     pub(crate) fn start_together(&mut self, nodes: &[usize]) {
         let join = [1, 2, 3].map(|node| self.address(node)).join(",");
         let line = |node: &usize| {
-            (format!("{} --log-level off --join {join}", self.own_flags(*node)), self.home(*node))
+            (
+                format!("{} --log-level off --bootstrap --join {join}", self.own_flags(*node)),
+                self.home(*node),
+            )
         };
         for (node, running) in
             nodes.iter().zip(Running::together(&Vec::from_iter(nodes.iter().map(line))))

@@ -380,7 +380,6 @@ const _: () = { use plimsoll_cluster::net as _0; };
 const _: () = { use plimsoll_cluster::net::CALLS as _0; };
 fn _556() -> &'static [u8] { plimsoll_cluster::net::CALLS }
 fn _557(a: plimsoll_cluster::net::Guest) -> tokio_rustls::server::TlsStream<tokio::net::TcpStream> { a }
-fn _558<'s>(a: &'s plimsoll_cluster::net::Options) -> (&'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::net::Secret, &'s Vec<String>, &'s std::time::Duration, &'s plimsoll_cluster::Tuning,) { let plimsoll_cluster::net::Options { about: x0, secret: x1, join: x2, join_timeout: x3, tuning: x4 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4,); all }
 fn _559(a: plimsoll_cluster::net::Options) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
 fn _560(a: &plimsoll_cluster::net::ProposeError) { match a { plimsoll_cluster::net::ProposeError::Refused(_) | plimsoll_cluster::net::ProposeError::Unknown => {} } }
 fn _561<'s>(a: &'s plimsoll_cluster::net::ProposeError) -> (&'s plimsoll_cluster::member::Refusal,) { let plimsoll_cluster::net::ProposeError::Refused(x0) = a else { loop {} }; let all = (x0,); all }
