@@ -208,6 +208,8 @@ impl<'a> Asked<'a> {
         let limit = self.number(DELIVERY_LIMIT).and_then(|limit| u32::try_from(limit).ok());
         QueueSettings {
             max_attempts: limit.map_or(0, |limit| limit + 1),
+            // A requeued message is ready at once, as in RabbitMQ.
+            retry_delay_ms: 0,
             max_queue_depth: 0,
             max_delayed: 0,
             max_messages: max_messages.unwrap_or(0),

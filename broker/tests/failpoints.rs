@@ -10,7 +10,9 @@
 )]
 
 use broker_tests::checks::{http as checks, sharing, throttles};
-use broker_tests::common::{self, declare, disk, message, name, publish, receive, text};
+use broker_tests::common::{
+    self, declare, disk, message, name, no_backoff, publish, receive, text,
+};
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll_broker::api::{QueueSettings, Settled, Verb};
@@ -62,7 +64,7 @@ fn options(fs: &SimFileSystem) -> BrokerOptions {
 
 fn settings(dead_letter_queue: Option<&str>) -> QueueSettings {
     let dead_letter_queue = dead_letter_queue.map(str::to_owned);
-    QueueSettings { dead_letter_queue, lease_ms: 600_000, ..QueueSettings::default() }
+    QueueSettings { dead_letter_queue, lease_ms: 600_000, ..no_backoff() }
 }
 
 /// One message is in flight, one is dead; the receipt of the first.
@@ -99,7 +101,7 @@ async fn go_on(broker: Broker) {
     declare(&broker, &often).await;
     for revision in 1.. {
         let max_attempts = 1 + u32::from(revision % 2 == 0);
-        let other = QueueSettings { max_attempts, ..QueueSettings::default() };
+        let other = QueueSettings { max_attempts, ..no_backoff() };
         broker.declare(&often, other, Some(revision)).await.unwrap();
         // Events are freed only when they have filled a file.
         for paused in [true, false] {

@@ -1,6 +1,6 @@
 //! Dead messages, restarts included.
 
-use broker_tests::common::{declare, name, options, publish, receive};
+use broker_tests::common::{declare, name, no_backoff, options, publish, receive};
 use plimsoll_broker::api::{DeadMessage, QueueSettings, Redriven, Seq, Settled, Verb};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::event::DeadReason;
@@ -74,7 +74,7 @@ async fn q6_attempts_start_anew_and_an_old_receipt_settles_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = Broker::start(options(dir.path())).await.unwrap();
-    let settings = QueueSettings { max_attempts: 2, ..QueueSettings::default() };
+    let settings = QueueSettings { max_attempts: 2, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, "a").await;
     let old = receive(&broker, &jobs, 1, SOON).await.remove(0).receipt;
@@ -102,7 +102,7 @@ async fn a_queue_keeps_only_so_many_dead_messages() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = Broker::start(options(dir.path())).await.unwrap();
-    let at_most = |max_dead| QueueSettings { max_dead, ..QueueSettings::default() };
+    let at_most = |max_dead| QueueSettings { max_dead, ..no_backoff() };
     broker.declare(&jobs, at_most(2), None).await.unwrap();
     for payload in ["a", "b", "c", "d"] {
         publish(&broker, &jobs, payload).await;

@@ -2,7 +2,7 @@
 
 mod tenants;
 
-use broker_tests::common::{ack, message, name, receive, start, text};
+use broker_tests::common::{ack, message, name, no_backoff, receive, start, text};
 use plimsoll_broker::api::{Band, Delivery, NewMessage, Overflow, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
@@ -29,7 +29,7 @@ async fn nobody_waits_for_anothers_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let mut broker = start(dir.path()).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     publish(&broker, &jobs, of("large", 5_000)).await;
     publish(&broker, &jobs, of("small", 3)).await;
     publish(&broker, &jobs, vec![message("none")]).await;
@@ -65,7 +65,7 @@ async fn a_newcomer_waits_for_a_few_dozen_at_most() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = start(dir.path()).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     publish(&broker, &jobs, of("large", 500)).await;
     assert_eq!(receive(&broker, &jobs, 1, SOON).await.len(), 1);
     publish(&broker, &jobs, of("small", 3)).await;
@@ -85,7 +85,7 @@ async fn other_priorities_take_nobodys_turn() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = start(dir.path()).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     let mut seen = Vec::new();
     for _ in 0..12 {
         let urgent = NewMessage { priority: Band::new(9).unwrap(), ..message("urgent") };
@@ -107,7 +107,7 @@ async fn large_messages_of_one_key_come_in_their_order() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = start(dir.path()).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     let pad = "x".repeat(150_000);
     for at in 0..40 {
         let one = NewMessage { payload: format!("{at} {pad}").into(), ..of("a", 1).remove(0) };
@@ -136,7 +136,7 @@ async fn q4_the_oldest_give_way_and_not_those_whose_turn_is_next() {
     let jobs = name("jobs");
     let broker = start(dir.path()).await;
     let (max_messages, overflow) = (100, Overflow::DropOldest);
-    let settings = QueueSettings { max_messages, overflow, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages, overflow, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, of("large", 95)).await;
     publish(&broker, &jobs, of("small", 5)).await;
@@ -157,7 +157,7 @@ async fn q8_keyed_messages_give_way_before_any_was_delivered() {
     let dir = tempfile::tempdir().unwrap();
     let broker = start(dir.path()).await;
     let (max_messages, overflow) = (1, Overflow::DropOldest);
-    let settings = QueueSettings { max_messages, overflow, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages, overflow, ..no_backoff() };
     for round in 0..20 {
         let jobs = name(&format!("jobs-{round}"));
         broker.declare(&jobs, settings.clone(), None).await.unwrap();
@@ -176,7 +176,7 @@ async fn q1_q6_fast_deliveries_lose_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let mut broker = start(dir.path()).await;
-    let settings = QueueSettings { delivery: Delivery::Fast, ..QueueSettings::default() };
+    let settings = QueueSettings { delivery: Delivery::Fast, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, vec![message("a"), message("b")]).await;
     let got = receive(&broker, &jobs, 1, SOON).await;
@@ -196,7 +196,7 @@ async fn a_receive_fills_up_from_lower_priorities() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let mut broker = start(dir.path()).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     let with = |priority, text: &str| NewMessage {
         priority: Band::new(priority).unwrap(),
         ..message(text)

@@ -2,7 +2,7 @@
 
 use broker_tests::common;
 use broker_tests::common::{
-    ack, declare, disk, message, name, on_disk, publish, receive, start, text,
+    ack, declare, disk, message, name, no_backoff, on_disk, publish, receive, start, text,
 };
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker::api::{
@@ -78,7 +78,7 @@ async fn q6_a_late_ack_is_accepted_and_one_after_another_delivery_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let broker = start(dir.path()).await;
     let jobs = name("jobs");
-    let settings = QueueSettings { lease_ms: 100, ..QueueSettings::default() };
+    let settings = QueueSettings { lease_ms: 100, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, "late").await;
     publish(&broker, &jobs, "gone").await;
@@ -194,7 +194,7 @@ async fn what_happens_to_messages_is_counted_by_queue_and_in_all() {
     let dir = tempfile::tempdir().unwrap();
     let broker = start(dir.path()).await;
     let (jobs, small, idle) = (name("jobs"), name("small"), name("idle"));
-    let settings = QueueSettings { max_attempts: 2, max_dead: 1, ..QueueSettings::default() };
+    let settings = QueueSettings { max_attempts: 2, max_dead: 1, ..no_backoff() };
     broker.declare(&jobs, settings.clone(), None).await.unwrap();
     let (max_messages, overflow) = (3, Overflow::DropOldest);
     let drops = QueueSettings { max_messages, overflow, ..settings };

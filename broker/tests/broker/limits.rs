@@ -1,7 +1,9 @@
 //! A queue's own limits, whatever runs in parallel.
 
 use broker_tests::common;
-use broker_tests::common::{ack, disk, message, name, on_disk, publish, receive, start, text};
+use broker_tests::common::{
+    ack, disk, message, name, no_backoff, on_disk, publish, receive, start, text,
+};
 use bytes::Bytes;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker::api::{
@@ -16,7 +18,7 @@ use std::time::Duration;
 const SOON: Duration = testkit::PATIENCE;
 
 fn limits(max_messages: u64, max_bytes: u64, overflow: Overflow) -> QueueSettings {
-    QueueSettings { max_messages, max_bytes, overflow, ..QueueSettings::default() }
+    QueueSettings { max_messages, max_bytes, overflow, ..no_backoff() }
 }
 
 fn refused_by(answer: &PublishAnswer) -> Option<&'static str> {
@@ -293,7 +295,7 @@ async fn a_dead_letter_queue_that_is_gone_keeps_no_other_setting() {
     let (jobs, dead) = (name("jobs"), name("dead"));
     common::declare(&broker, &dead).await;
     let letters = Some("dead".to_owned());
-    let settings = QueueSettings { dead_letter_queue: letters, ..QueueSettings::default() };
+    let settings = QueueSettings { dead_letter_queue: letters, ..no_backoff() };
     broker.declare(&jobs, settings.clone(), None).await.unwrap();
     broker.delete(&dead, None).await.unwrap();
     change(&broker, &jobs, QueueSettings { max_attempts: 7, ..settings }).await;
@@ -308,7 +310,7 @@ async fn q1_a_confirmed_message_does_not_give_way_to_those_in_flight() {
     let broker = start(dir.path()).await;
     let jobs = name("jobs");
     let (max_messages, overflow) = (1, Overflow::DropOldest);
-    let settings = QueueSettings { max_messages, overflow, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages, overflow, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, "first").await;
     let mut held = 0;
@@ -358,7 +360,7 @@ async fn q4_what_waits_for_its_time_counts_with_its_own_size() {
     let broker = start(dir.path()).await;
     let jobs = name("jobs");
     let (max_bytes, overflow) = (100_000, Overflow::DropOldest);
-    let settings = QueueSettings { max_bytes, overflow, ..QueueSettings::default() };
+    let settings = QueueSettings { max_bytes, overflow, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     let late = |len, delay_ms| NewMessage { delay_ms, ..message(&"x".repeat(len)) };
     let mut messages = vec![late(90_000, 60_000)];

@@ -5,6 +5,7 @@ mod throttled;
 
 use broker_tests::common;
 use broker_tests::common::name;
+use broker_tests::common::no_backoff;
 use broker_tests::common::sweep;
 use bytes::Bytes;
 use fastrand::Rng;
@@ -279,7 +280,7 @@ async fn disk(seed: u64) -> Vec<String> {
     fs.prepare_dir("/").unwrap();
     let known = Shared::default();
     let queue = name("work");
-    let settings = QueueSettings { max_attempts: 1_000, max_dead: 0, ..QueueSettings::default() };
+    let settings = QueueSettings { max_attempts: 1_000, max_dead: 0, ..no_backoff() };
     let open: Vec<_> = (0..3).map(|_| Arc::new(Mutex::new(Vec::new()))).collect();
     let lives = 2 + chance.u64(..4);
     for life in 0..lives {
@@ -428,11 +429,8 @@ async fn dropping_disk(seed: u64) -> Vec<String> {
     let fs = SimFileSystem::new(seed);
     fs.prepare_dir("/").unwrap();
     let queue = name("latest");
-    let settings = QueueSettings {
-        max_messages: MAX as u64,
-        overflow: Overflow::DropOldest,
-        ..QueueSettings::default()
-    };
+    let settings =
+        QueueSettings { max_messages: MAX as u64, overflow: Overflow::DropOldest, ..no_backoff() };
     let mut faults = Vec::new();
     let mut next = 0_u64;
     let mut confirmed = BTreeSet::new();
@@ -520,7 +518,7 @@ async fn strict_disk(seed: u64) -> Vec<String> {
     let fs = SimFileSystem::new(seed);
     fs.prepare_dir("/").unwrap();
     let queue = name("strict");
-    let settings = QueueSettings { max_messages: MAX, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages: MAX, ..no_backoff() };
     let mut faults = Vec::new();
     for life in 0..6 {
         let process = fs.process();

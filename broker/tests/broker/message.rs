@@ -1,6 +1,8 @@
 //! One message by its number: looked at, and cancelled.
 
-use broker_tests::common::{ack, declare, message, name, options, publish, receive, start, text};
+use broker_tests::common::{
+    ack, declare, message, name, no_backoff, options, publish, receive, start, text,
+};
 use plimsoll_broker::api::{
     Band, Counts, Fault, FaultKind, MessageState, MessageView, NewMessage, QueueSettings, Seq,
     Settled, Verb,
@@ -225,7 +227,7 @@ async fn q4_a_cancelled_message_makes_room() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = name("jobs");
     let broker = start(dir.path()).await;
-    let settings = QueueSettings { max_messages: 3, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages: 3, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     for payload in ["a", "b", "c"] {
         publish(&broker, &jobs, payload).await;

@@ -1,12 +1,11 @@
 //! The service under all protocols: a `Caller` and HTTP give the same verdicts, on a queue's leader and through another node.
 
 use crate::http::rights::ALLOWED;
-use broker_tests::common::{ask, disk, message, name, on_disk, text};
+use broker_tests::common::{ask, disk, message, name, no_backoff, on_disk, text};
 use broker_tests::served::Served;
 use plimsoll_broker::access::{Grant, Right, Secret};
 use plimsoll_broker::api::{
-    Band, Declaration, Delivered, Fault, FaultKind, HoldScope, NewMessage, QueueSettings, Seq,
-    Settled, Verb,
+    Band, Declaration, Delivered, Fault, FaultKind, HoldScope, NewMessage, Seq, Settled, Verb,
 };
 use plimsoll_broker::broker::{Broker, ClusterOptions, Received};
 use plimsoll_broker::name::QueueName;
@@ -77,7 +76,7 @@ async fn prepared() -> (Vec<Served>, Caller) {
     let secret: Secret = "a".repeat(40).parse().unwrap();
     nodes.iter().for_each(|node| node.broker.set_admin_token(&secret));
     let (admin, jobs) = (login(&nodes[0], secret.reveal()).unwrap(), name("a.jobs"));
-    let declare = async || admin.declare(&jobs, QueueSettings::default(), Vec::new(), None).await;
+    let declare = async || admin.declare(&jobs, no_backoff(), Vec::new(), None).await;
     certain(declare).await.unwrap();
     (nodes, admin)
 }
@@ -180,9 +179,7 @@ async fn call(caller: &Caller, operation: &str) -> Result<(), Error> {
             let time = Duration::from_millis(1);
             caller.nack_and_hold(jobs, receipts, HoldScope::Key, time).await.map(drop)
         }
-        "Declare" => {
-            caller.declare(jobs, QueueSettings::default(), Vec::new(), None).await.map(drop)
-        }
+        "Declare" => caller.declare(jobs, no_backoff(), Vec::new(), None).await.map(drop),
         "Change" => caller.change(jobs, json!({}), None).await.map(drop),
         "Delete" => caller.delete(&name("a.job"), None).await.map(drop),
         "Purge" => caller.purge(jobs, Purge::Waiting).await.map(drop),
@@ -320,7 +317,7 @@ impl Sink for Inbox {
 
 /// Subscribes with a credit of 2 of 3 messages, and gives the second back. Fails if the leader changes meanwhile.
 async fn consume(caller: &Caller, queue: &QueueName) -> Result<(), Error> {
-    caller.declare(queue, QueueSettings::default(), Vec::new(), None).await?;
+    caller.declare(queue, no_backoff(), Vec::new(), None).await?;
     let (inbox, subscription) =
         (Inbox::default(), caller.subscribe(queue, subscribe("s", 2)).await?);
     let work = async {

@@ -1,6 +1,6 @@
 //! Unique keys. A text such as `a1` is a message of customer `a`.
 
-use broker_tests::common::{self, name};
+use broker_tests::common::{self, name, no_backoff};
 use broker_tests::scene::{DAY, Scene, of, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Seq, Verb};
@@ -18,6 +18,7 @@ async fn unique_on(mut settings: Value, change: impl FnOnce(&mut BrokerOptions))
     let scene = Scene::with(json!({}), change).await;
     (settings["unique_key"], settings["lease_ms"]) =
         (json!([{ "header": "customer" }]), json!(600_000));
+    settings.as_object_mut().unwrap().entry("retry_delay_ms").or_insert(json!(0));
     let settings = serde_json::from_value(settings).unwrap();
     scene.broker.declare(&name("unique"), settings, None).await.unwrap();
     let mut scene = scene;
@@ -211,7 +212,7 @@ async fn a_publish_that_fails_frees_its_key_and_replaces_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_that_cannot_work_are_refused() {
     let scene = unique(json!({})).await;
-    let changed = scene.broker.declare(&scene.queue, QueueSettings::default(), Some(1)).await;
+    let changed = scene.broker.declare(&scene.queue, no_backoff(), Some(1)).await;
     assert!(changed.unwrap_err().to_string().contains("unique_key cannot be changed"));
     for (settings, field) in [
         (

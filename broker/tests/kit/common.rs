@@ -64,8 +64,13 @@ pub fn ask(max: usize, wait: Duration) -> Receive {
     Receive { max, wait, lease: None, consumer: None, concurrency: None }
 }
 
+/// The default settings, except that a message that is given back is ready at once.
+pub fn no_backoff() -> QueueSettings {
+    QueueSettings { retry_delay_ms: 0, ..QueueSettings::default() }
+}
+
 pub async fn declare(broker: &Broker, queue: &QueueName) {
-    broker.declare(queue, QueueSettings::default(), None).await.unwrap();
+    broker.declare(queue, no_backoff(), None).await.unwrap();
 }
 
 pub async fn publish(broker: &Broker, queue: &QueueName, payload: &str) -> u64 {

@@ -146,8 +146,7 @@ impl Served {
     }
 
     pub async fn declare(&self, queue: &str) {
-        let reply = self.ask("PUT", &format!("/api/v1/queue/{queue}"), "").await;
-        assert_eq!(reply.status, 201, "{reply:?}");
+        self.declare_with(queue, serde_json::json!({})).await;
     }
 
     pub async fn publish(&self, queue: &str, payload: impl AsRef<[u8]>) -> Reply {
@@ -183,7 +182,9 @@ impl Served {
         self.ask("POST", &format!("/api/v1/queue/{queue}/{verb}"), fields.to_string()).await
     }
 
-    pub async fn declare_with(&self, queue: &str, settings: Value) {
+    /// Without a retry delay, unless the settings name one.
+    pub async fn declare_with(&self, queue: &str, mut settings: Value) {
+        settings.as_object_mut().unwrap().entry("retry_delay_ms").or_insert(0.into());
         self.ask("PUT", &format!("/api/v1/queue/{queue}"), settings.to_string()).await.is(201, "");
     }
 

@@ -6,7 +6,7 @@ import { TRACE_HEADERS } from './repeats.js'
 import type { Fields } from './values.js'
 
 // The settings that the fake acts on. It stores others without a look.
-export const SETTINGS = { max_attempts: 5, lease_ms: 30_000, retry_delay_ms: 0, retry_delay_max_ms: 3_600_000, result_retention_ms: 0 }
+export const SETTINGS = { max_attempts: 5, lease_ms: 30_000, retry_delay_ms: 10_000, retry_delay_max_ms: 3_600_000, result_retention_ms: 0 }
 const DEADLINE_MS = 7 * 86_400_000
 const KEY_WINDOW_MS = 300_000
 const PAYLOAD_MAX = 256 << 10

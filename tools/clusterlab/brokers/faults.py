@@ -88,9 +88,9 @@ async def faults(lab, options):
     await lab.whole()
     users = Users(lab, [f"q{number}" for number in range(options.nodes + 1)])
     for queue in users.queues:
-        await lab.ask(f"PUT {queue.path}", {"max_queue_depth": 0, "max_attempts": 1000})
+        await lab.ask(f"PUT {queue.path}", {"max_queue_depth": 0, "max_attempts": 1000, "retry_delay_ms": 0})
     # It is named only afterwards, so that most queues are in other shards.
-    await lab.ask(f"PUT {LETTERS}", {"max_queue_depth": 0, "max_attempts": 1000})
+    await lab.ask(f"PUT {LETTERS}", {"max_queue_depth": 0, "max_attempts": 1000, "retry_delay_ms": 0})
     for queue in users.queues:
         await lab.ask(f"PATCH {queue.path}", {"dead_letter_queue": "letters"})
         queue.confirmed_at, users.rejects = time.monotonic(), True

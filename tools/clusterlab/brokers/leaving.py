@@ -16,7 +16,7 @@ async def leaving(lab: Any, _: Namespace) -> None:
     lab.flags = ["--set", "cluster.sync_after=3s"]
     stays, leaves, full = [await lab.add("300M") for _ in range(3)]
     await lab.whole()
-    await lab.ask(f"PUT {QUEUE}", {"lease_ms": 5_000, "max_attempts": 0})
+    await lab.ask(f"PUT {QUEUE}", {"lease_ms": 5_000, "max_attempts": 0, "retry_delay_ms": 0})
     full.leave_free(1 << 20)
     await lab.until("a disk is full", lambda view: view["nodes"][2]["level"] == "reserve")
     waiting: set[str] = set()

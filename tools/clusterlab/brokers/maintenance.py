@@ -24,7 +24,7 @@ async def loaded_cluster(lab: Lab) -> AsyncIterator[Users]:
     await lab.whole()
     users = Users(lab, ["q0", "q1", "q2"])
     for queue in users.queues:
-        await lab.ask(f"PUT {queue.path}", {"max_attempts": 1000})
+        await lab.ask(f"PUT {queue.path}", {"max_attempts": 1000, "retry_delay_ms": 0})
 
     def confirms() -> dict[str, int]:
         return {queue.name: len(queue.confirmed) for queue in users.queues}

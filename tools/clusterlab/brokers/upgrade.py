@@ -79,7 +79,7 @@ async def upgrade(lab: Lab, earlier: str, seconds: float) -> None:
     await lab.whole()
     users, quiet = Users(lab, ["q0", "q1", "q2"]), ["t0", "t1", "t2"]
     for path in [*(queue.path for queue in users.queues), LETTERS]:
-        await lab.ask(f"PUT {path}", {"max_queue_depth": 0, "max_attempts": 1000})
+        await lab.ask(f"PUT {path}", {"max_queue_depth": 0, "max_attempts": 1000, "retry_delay_ms": 0})
     for queue in users.queues:
         await lab.ask(f"PATCH {queue.path}", {"dead_letter_queue": "letters"})
     for name in quiet:

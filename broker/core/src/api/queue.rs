@@ -129,7 +129,7 @@ impl Default for QueueSettings {
             max_messages: 0,
             max_bytes: 0,
             overflow: Overflow::Reject,
-            retry_delay_ms: 0,
+            retry_delay_ms: 10_000,
             retry_delay_max_ms: super::contradictions::RETRY_DELAY_MAX_MS,
             message_ttl_ms: 0,
             dead_letter_expired: false,

@@ -200,7 +200,12 @@ pub enum Record {
     Carried(AdminChange),
 }
 
-/// The settings that are not the defaults. So a new setting changes no record of a queue that does not use it, and a version that does
+/// What a record means by leaving a setting out. This is part of the format, so it does not follow the defaults of new queues.
+fn unstated() -> QueueConfig {
+    QueueSettings { retry_delay_ms: 0, ..QueueSettings::default() }.into()
+}
+
+/// The settings that differ from [`unstated`]. So a new setting changes no record of a queue that does not use it, and a version that does
 /// not know it serves that queue.
 fn declared(settings: &QueueConfig) -> Map<String, Value> {
     let all = |settings: &QueueConfig| match serde_json::to_value(settings) {
@@ -208,7 +213,7 @@ fn declared(settings: &QueueConfig) -> Map<String, Value> {
         // A struct is always an object.
         _ => Map::new(),
     };
-    let defaults = all(&QueueConfig::default());
+    let defaults = all(&unstated());
     let changed = |(name, value): &(String, Value)| defaults.get(name) != Some(value);
     all(settings).into_iter().filter(changed).collect()
 }
@@ -217,7 +222,9 @@ fn declared(settings: &QueueConfig) -> Map<String, Value> {
 /// must be known.
 fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>), String> {
     let read = |settings: &Map<String, Value>| {
-        let read = QueueConfig::deserialize(Value::Object(settings.clone()));
+        let mut whole = unstated().all_fields();
+        whole.extend(settings.clone());
+        let read = QueueConfig::deserialize(Value::Object(whole));
         read.map_err(|error| error.to_string())
             .and_then(|read| read.check().map(|()| read).map_err(|error| error.to_string()))
     };

@@ -5,9 +5,9 @@ use crate::api::{QueueConfig, merge_patch};
 use crate::json;
 use serde_json::{Map, Value, json};
 
-/// The settings that clients of the first release know, and name or mean the default. All others are newer: a declaration that
-/// leaves one out neither changes it nor conflicts over it.
-const FIRST: [&str; 16] = [
+/// The settings that a declaration names, or else means their defaults. All others are newer, or have a newer default: a declaration
+/// that leaves one out neither changes it nor conflicts over it.
+const FIRST: [&str; 15] = [
     "max_attempts",
     "lease_ms",
     "max_queue_depth",
@@ -16,7 +16,6 @@ const FIRST: [&str; 16] = [
     "max_messages",
     "max_bytes",
     "overflow",
-    "retry_delay_ms",
     "retry_delay_max_ms",
     "message_ttl_ms",
     "dead_letter_expired",

@@ -5,11 +5,11 @@ mod returns;
 mod room;
 
 use crate::backup::{restore, save, serve};
-use broker_tests::common::{self, message, name};
+use broker_tests::common::{self, message, name, no_backoff};
 use broker_tests::scene::{DAY, Scene, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll::{NewRecord, WriteClass};
-use plimsoll_broker::api::{Delivered, Fault, NewMessage, QueueId, QueueSettings, Seq, Verb};
+use plimsoll_broker::api::{Delivered, Fault, NewMessage, QueueId, Seq, Verb};
 use plimsoll_broker::broker::ShardLog;
 use plimsoll_broker::event::Entry;
 use plimsoll_broker::state::{Frame, Replay};
@@ -92,8 +92,7 @@ async fn work(scene: &Scene, verb: Verb, max: usize) -> Vec<Delivered> {
 async fn start_from_snapshot(scene: &mut Scene) {
     let (node, log) = scene.open("broker/events/01").await;
     let frame = Frame { boot: 1, now_ms: 0, wall_ms: 0 };
-    let mut replay =
-        Replay::new([1, 2].map(|id| (QueueId(id), QueueSettings::default())).into(), frame);
+    let mut replay = Replay::new([1, 2].map(|id| (QueueId(id), no_backoff())).into(), frame);
     let mut reader = log.read_from(log.head()).unwrap();
     while let Some(record) = reader.next().unwrap() {
         replay.take(Entry::decode(&record.payload).unwrap()).unwrap();

@@ -98,3 +98,19 @@ async fn every_change_is_held_to_if_match() {
     again.is(412, "REVISION_MISMATCH");
     assert_eq!(conn.ask_with("DELETE", JOBS, any, "").await.status, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_queue_backs_off_and_one_without_a_delay_stays_so() {
+    let mut served = Served::new().await;
+    served.ask("PUT", JOBS, "").await.is(201, "");
+    served.declare_with("older", json!({ "retry_delay_ms": 0 })).await;
+    served = served.again(|_| {}).await;
+    for (queue, delay_ms, again) in [("jobs", 10_000, 0), ("older", 0, 1)] {
+        let declared = served.ask("PUT", &format!("/api/v1/queue/{queue}"), "").await;
+        assert_eq!(declared.is(200, "").json()["settings"]["retry_delay_ms"], delay_ms);
+        served.publish(queue, "x").await.is(201, "");
+        served.work(queue, "nack", json!({})).await.is(200, "");
+        let got = served.receive(queue, json!({})).await;
+        assert_eq!(got["messages"].as_array().unwrap().len(), again, "{got}");
+    }
+}

@@ -1,9 +1,9 @@
 //! Cancelling a running job, its progress, and suspects. The clock stands still unless a test moves it.
 
-use broker_tests::common::{ask, name, options};
+use broker_tests::common::{ask, name, no_backoff, options};
 use broker_tests::served::Served;
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Band, QueueId, QueueSettings, Seq, Settled, Verb};
+use plimsoll_broker::api::{Band, QueueId, Seq, Settled, Verb};
 use plimsoll_broker::backup::{self, Record};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::event::{DeliveredItem, DeliveryId, Event, Place, Stamp, ThrottleEvent};
@@ -159,7 +159,7 @@ fn a_snapshot_has_the_mark() {
     let place = Place { band: Band::default(), offset: plimsoll::Offset(0) };
     let id = DeliveryId { seq: Seq(1), place, attempt: 1 };
     let (mut shard, items) = (Shard::new(), vec![DeliveredItem { id, bytes: 1 }]);
-    shard.add(queue, &QueueSettings::default());
+    shard.add(queue, &no_backoff());
     for (event, result) in [
         (
             Event::Delivered { queue, at, lease_ms: 100, consumer: None, next_seq: Seq(2), items },

@@ -2,7 +2,7 @@
 
 use super::options;
 use broker_tests::common::sweep;
-use broker_tests::common::{ask, name, text};
+use broker_tests::common::{ask, name, no_backoff, text};
 use broker_tests::scene::{WINDOW, each, of, overall, receipts, set};
 use broker_tests::still::StillClock;
 use fastrand::Rng;
@@ -66,7 +66,7 @@ async fn fill(broker: &Broker, chance: &mut Rng) {
             delivery: Delivery::Fast,
             max_attempts: 1_000,
             ordering_key,
-            ..QueueSettings::default()
+            ..no_backoff()
         };
         broker.declare(queue, settings, None).await.unwrap();
         broker.declare_throttles(queue, set("s", &[overall(OVERALL), each(EACH)])).await.unwrap();

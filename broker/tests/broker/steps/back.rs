@@ -4,6 +4,7 @@ use crate::steps::book::Stands;
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::name;
+use broker_tests::common::no_backoff;
 use plimsoll_broker::api::{Fault, FaultKind, QueueSettings, Verb};
 use plimsoll_broker::broker::BrokerOptions;
 use std::time::Duration;
@@ -18,10 +19,9 @@ impl Rule for Back {
     }
 
     async fn prepare(&self, life: &Life) -> Done {
-        life.declare("grave", QueueSettings::default()).await?;
+        life.declare("grave", no_backoff()).await?;
         let dead_letter_queue = Some("grave".to_owned());
-        life.declare("jobs", QueueSettings { dead_letter_queue, ..QueueSettings::default() })
-            .await?;
+        life.declare("jobs", QueueSettings { dead_letter_queue, ..no_backoff() }).await?;
         // Two fill a file.
         let all = names("m", MESSAGES);
         life.publish("jobs", &all, &sized(25_000)).await?;
@@ -91,7 +91,7 @@ impl Rule for Cancel {
     }
 
     async fn prepare(&self, life: &Life) -> Done {
-        life.declare("jobs", QueueSettings::default()).await?;
+        life.declare("jobs", no_backoff()).await?;
         life.publish_some_of_each("jobs").await
     }
 

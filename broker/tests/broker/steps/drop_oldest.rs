@@ -3,6 +3,7 @@
 use crate::steps::book::Stands;
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::no_backoff;
 use plimsoll_broker::api::{Overflow, QueueSettings, Verb};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ struct DropOldest;
 impl Rule for DropOldest {
     async fn prepare(&self, life: &Life) -> Done {
         let overflow = Overflow::DropOldest;
-        let settings = QueueSettings { max_messages: 8, overflow, ..QueueSettings::default() };
+        let settings = QueueSettings { max_messages: 8, overflow, ..no_backoff() };
         life.declare("latest", settings).await?;
         life.publish("latest", &names("a", 8), &sized(9_000)).await?;
         let first = life.receive("latest", 3, LONG).await?;

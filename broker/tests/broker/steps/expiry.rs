@@ -3,6 +3,7 @@
 use crate::steps::book::Stands;
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::no_backoff;
 use plimsoll_broker::api::{NewMessage, QueueSettings, Verb};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ struct Expiry {
 
 impl Rule for Expiry {
     async fn prepare(&self, life: &Life) -> Done {
-        let settings = QueueSettings { dead_letter_expired: self.kept, ..QueueSettings::default() };
+        let settings = QueueSettings { dead_letter_expired: self.kept, ..no_backoff() };
         life.declare("jobs", settings).await?;
         let short = NewMessage { ttl_ms: Some(600_000), ..sized(9_000) };
         life.publish("jobs", &names("a", 10), &short).await?;

@@ -2,6 +2,7 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::no_backoff;
 use futures_util::future::join;
 use plimsoll_broker::api::{QueueSettings, Verb};
 use std::time::Duration;
@@ -12,7 +13,7 @@ struct Purge {
 
 impl Rule for Purge {
     async fn prepare(&self, life: &Life) -> Done {
-        let settings = QueueSettings { max_messages: 14, ..QueueSettings::default() };
+        let settings = QueueSettings { max_messages: 14, ..no_backoff() };
         life.declare("jobs", settings).await?;
         life.publish_some_of_each("jobs").await
     }

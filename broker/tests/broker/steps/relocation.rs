@@ -3,8 +3,9 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::no_backoff;
 use futures_util::future::join;
-use plimsoll_broker::api::{QueueSettings, Verb};
+use plimsoll_broker::api::Verb;
 use std::time::Duration;
 
 /// The clock's leap with each look: the broker looks for such messages twice a second.
@@ -14,7 +15,7 @@ struct Relocation;
 
 impl Rule for Relocation {
     async fn prepare(&self, life: &Life) -> Done {
-        life.declare("jobs", QueueSettings::default()).await?;
+        life.declare("jobs", no_backoff()).await?;
         let few = names("few", 6);
         life.publish("jobs", &few, &sized(100)).await?;
         life.publish("jobs", &names("many", 10), &sized(25_000)).await?;
@@ -45,7 +46,7 @@ struct Tidying;
 
 impl Rule for Tidying {
     async fn prepare(&self, life: &Life) -> Done {
-        life.declare("jobs", QueueSettings::default()).await?;
+        life.declare("jobs", no_backoff()).await?;
         life.publish("jobs", &names("few", 2), &sized(100)).await?;
         life.publish("jobs", &names("large", 3), &sized(22_000)).await?;
         // Too large for the shard's log. From there they could move as stubs, and leave nothing to free.

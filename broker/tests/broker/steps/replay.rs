@@ -1,10 +1,10 @@
 //! A seed replays a run: the same requests, on simulated disks of one seed, get the same receipts and leave the same records.
 
-use broker_tests::common::{message, name, on_disk};
+use broker_tests::common::{message, name, no_backoff, on_disk};
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::sim::SimFileSystem;
 use plimsoll::{LogOptions, Node, Offset};
-use plimsoll_broker::api::{Delivered, NewMessage, QueueSettings, Receive, Verb};
+use plimsoll_broker::api::{Delivered, NewMessage, Receive, Verb};
 use plimsoll_broker::broker::Broker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ async fn life(seed: u64) -> (Vec<String>, Records) {
     let queues: Vec<String> = (0..12).map(|at| format!("queue{at}")).collect();
     let mut receipts = Vec::new();
     for queue in &queues {
-        broker.declare(&name(queue), QueueSettings::default(), None).await.unwrap();
+        broker.declare(&name(queue), no_backoff(), None).await.unwrap();
         let messages = (0..6).map(|at| NewMessage {
             key: (at % 2 == 0).then(|| format!("key{at}")),
             fairness_key: (at % 3 == 0).then(|| format!("tenant{at}")),

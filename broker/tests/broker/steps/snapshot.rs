@@ -2,6 +2,7 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::no_backoff;
 use futures_util::future::join_all;
 use plimsoll_broker::api::{QueueSettings, Verb};
 use plimsoll_broker::broker::BrokerOptions;
@@ -18,7 +19,7 @@ impl Rule for Snapshot {
 
     /// Two files of events and more; what went wrong with each message makes a snapshot of several parts.
     async fn prepare(&self, life: &Life) -> Done {
-        let settings = QueueSettings { max_attempts: 100, ..QueueSettings::default() };
+        let settings = QueueSettings { max_attempts: 100, ..no_backoff() };
         life.declare("jobs", settings).await?;
         let all = names("m", MESSAGES);
         life.publish("jobs", &all, &sized(10)).await?;

@@ -4,7 +4,8 @@ use crate::steps::book::Stands;
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::name;
-use plimsoll_broker::api::{Declaration, Fault, NewMessage, QueueSettings, Verb};
+use broker_tests::common::no_backoff;
+use plimsoll_broker::api::{Declaration, Fault, NewMessage, Verb};
 use plimsoll_broker::broker::BrokerOptions;
 use serde_json::{Value, json};
 
@@ -25,7 +26,7 @@ impl Rule for Throttled {
     }
 
     async fn prepare(&self, life: &Life) -> Done {
-        life.declare("jobs", QueueSettings::default()).await?;
+        life.declare("jobs", no_backoff()).await?;
         for customer in ["a", "b", "c"] {
             let like = NewMessage { headers: vec![("of".into(), customer.into())], ..sized(100) };
             life.publish("jobs", &names(customer, 4), &like).await?;

@@ -1,7 +1,7 @@
 //! Messages that are given back wait for their time: theirs, or their queue's.
 
 use crate::time::start;
-use broker_tests::common::{ask, declare, name, publish, receive, text};
+use broker_tests::common::{ask, declare, name, no_backoff, publish, receive, text};
 use broker_tests::still::StillClock;
 use plimsoll_broker::api::{NoMessages, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
@@ -66,11 +66,8 @@ async fn the_delay_of_a_queue_doubles_with_each_delivery() {
     let clock = Arc::new(StillClock::new(1_800_000_000_000));
     let jobs = name("jobs");
     let broker = start(dir.path(), &clock).await;
-    let settings = QueueSettings {
-        retry_delay_ms: 60_000,
-        retry_delay_max_ms: 120_000,
-        ..QueueSettings::default()
-    };
+    let settings =
+        QueueSettings { retry_delay_ms: 60_000, retry_delay_max_ms: 120_000, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     publish(&broker, &jobs, "one").await;
     for most in [60, 120, 120] {

@@ -1,7 +1,7 @@
 //! Messages that are worth nothing after a time.
 
 use crate::time::start;
-use broker_tests::common::{message, name, receive, text};
+use broker_tests::common::{message, name, no_backoff, receive, text};
 use broker_tests::still::StillClock;
 use plimsoll_broker::api::{Counts, NewMessage, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
@@ -44,7 +44,7 @@ async fn an_expired_message_is_not_delivered_and_one_behind_it_is() {
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
     let broker = start(dir.path(), &clock).await;
-    broker.declare(&jobs, QueueSettings::default(), None).await.unwrap();
+    broker.declare(&jobs, no_backoff(), None).await.unwrap();
     // Both are in memory for a receiver when their time is over.
     assert!(receive(&broker, &jobs, 1, Duration::ZERO).await.is_empty());
     mortal(&broker, &jobs, "old").await;
@@ -64,7 +64,7 @@ async fn an_expired_message_is_not_delivered_and_one_behind_it_is() {
 async fn q8_expired_messages_make_room_before_a_queue_is_called_full() {
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
-    let settings = QueueSettings { max_queue_depth: 3, ..QueueSettings::default() };
+    let settings = QueueSettings { max_queue_depth: 3, ..no_backoff() };
     for _ in 0..2 {
         // The second time they are of an earlier life of the broker.
         let broker = start(dir.path(), &clock).await;
@@ -89,11 +89,8 @@ async fn a_message_in_flight_is_its_consumers_and_leaves_when_it_comes_back_too_
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
     let broker = start(dir.path(), &clock).await;
-    let settings = QueueSettings {
-        message_ttl_ms: 20_000,
-        dead_letter_expired: true,
-        ..QueueSettings::default()
-    };
+    let settings =
+        QueueSettings { message_ttl_ms: 20_000, dead_letter_expired: true, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     mortal(&broker, &jobs, "done").await;
     mortal(&broker, &jobs, "failed").await;
@@ -119,7 +116,7 @@ async fn a_redriven_message_does_not_expire_again() {
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
     let mut broker = start(dir.path(), &clock).await;
-    let settings = QueueSettings { dead_letter_expired: true, ..QueueSettings::default() };
+    let settings = QueueSettings { dead_letter_expired: true, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     mortal(&broker, &jobs, "rejected").await;
     mortal(&broker, &jobs, "expired").await;
@@ -147,7 +144,7 @@ async fn q8_what_expires_while_it_waits_for_its_retry_makes_room() {
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
     let broker = start(dir.path(), &clock).await;
-    let settings = QueueSettings { max_messages: 1, ..QueueSettings::default() };
+    let settings = QueueSettings { max_messages: 1, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     mortal(&broker, &jobs, "old").await;
     let got = receive(&broker, &jobs, 1, 5 * SECOND).await;
@@ -166,7 +163,7 @@ async fn case_k2_a_wrong_wall_clock_at_the_publish_keeps_no_file_and_drops_nothi
     let dir = tempfile::tempdir().unwrap();
     let (clock, jobs) = (clock(), name("jobs"));
     let broker = start(dir.path(), &clock).await;
-    let settings = QueueSettings { message_ttl_ms: 10_000, ..QueueSettings::default() };
+    let settings = QueueSettings { message_ttl_ms: 10_000, ..no_backoff() };
     broker.declare(&jobs, settings, None).await.unwrap();
     // Now, in the year 2100, in 1970, and as if nanoseconds were milliseconds.
     let now = 1_800_000_000_000;

@@ -111,7 +111,7 @@ impl Default for QueueSettings {
             max_messages: 0,
             max_bytes: 0,
             overflow: Overflow::Reject,
-            retry_delay_ms: 0,
+            retry_delay_ms: 10_000,
             retry_delay_max_ms: 3_600_000,
             message_ttl_ms: 0,
             dead_letter_queue: None,

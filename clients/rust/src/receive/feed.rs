@@ -98,7 +98,7 @@ pub(super) fn unread(delivered: Delivered) {
             delivery.may_settle().await;
             let link = delivery.credit().and_then(|credit| credit.link.as_ref());
             if !link.is_some_and(|link| *link.takes_back.get_or_init(|| false)) {
-                let _ = delivery.nack().await;
+                let _ = delivery.nack().delay(Duration::ZERO).await;
             }
         });
     }

@@ -49,7 +49,7 @@ async fn what_is_published_comes_back_as_it_was_until_it_is_acknowledged() {
         assert_eq!(delivery.headers, [("z".into(), "1".into()), ("a".into(), "2".into())]);
         assert_eq!(delivery.content_type.as_deref(), Some("image/odd"));
         assert_eq!(delivery.correlation_id.as_deref(), Some("c"));
-        delivery.nack().await.unwrap();
+        delivery.nack().delay(Duration::ZERO).await.unwrap();
         let again = one(&queue).await;
         assert_eq!((again.id, again.attempts), (published.id, 2));
         assert_eq!(again.ack().await.unwrap(), Settled::Done);

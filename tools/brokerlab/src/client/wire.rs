@@ -182,10 +182,10 @@ pub enum Settled {
     Foreign,
 }
 
-/// Settings of a queue for tests that are not about its limits: no depth, many attempts.
+/// Settings of a queue for tests that are not about its limits: no depth, many attempts, no retry delay.
 #[must_use]
 pub fn settings() -> Value {
-    serde_json::json!({ "max_attempts": 1000, "max_queue_depth": 0 })
+    serde_json::json!({ "max_attempts": 1000, "max_queue_depth": 0, "retry_delay_ms": 0 })
 }
 
 /// The first value under `name` at any depth.

@@ -62,11 +62,10 @@ impl Profile {
         let rules = self.rules(depth, None);
         let mut settings = json!({
             "max_attempts": rules.max_attempts.min(1_000), "max_queue_depth": 0, "lease_ms": 5_000, "max_dead": 0,
-            "max_messages": rules.max_messages, "max_bytes": rules.max_bytes,
+            "max_messages": rules.max_messages, "max_bytes": rules.max_bytes, "retry_delay_ms": rules.retry_ms,
         });
         let mut set = |name: &str, value: Value| settings[name] = value;
         if rules.retry_ms > 0 {
-            set("retry_delay_ms", json!(rules.retry_ms));
             set("retry_delay_max_ms", json!(rules.retry_max_ms));
         }
         if self.buries() {

@@ -105,7 +105,10 @@ fn furnish(url: &str) {
         "ordered",
         &["a1", "a2", "b1"].map(|text| json!({ "payload": text, "fairness_key": text[..1] })),
     );
-    post("/queue/ordered/nack", json!({ "receipt": receive(url, "ordered")["receipt"] }));
+    post(
+        "/queue/ordered/nack",
+        json!({ "receipt": receive(url, "ordered")["receipt"], "delay_ms": 0 }),
+    );
     publish(url, "mail", &[json!({ "payload": "letter" })]);
     post(
         "/queue/mail/reject",

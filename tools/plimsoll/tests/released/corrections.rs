@@ -71,6 +71,19 @@ const SECOND_ROUTES: &[Corrected] = &[
     ("POST /api/v1/queue/{queue}/redrive: 200: \"more\" may be missing now", OMITTED),
 ];
 
+/// What the newest release had, and each earlier one that knew the field.
+pub(crate) const NEWEST_ROUTES: &[Corrected] = &[
+    ("PUT /api/v1/queue/{queue}: body.retry_delay_ms: the default was 0", BACK_OFF),
+    ("PUT /api/v1/queue/{queue}: body.webhook.per_second: the default was 100", BURSTS),
+    ("PATCH /api/v1/queue/{queue}: body.webhook.per_second: the default was 100", BURSTS),
+    ("GET /api/v1/queue/{queue}: 200: \"depth\" may be missing now", UNKNOWN),
+    ("GET /api/v1/queue/{queue}: 200: \"bytes\" may be missing now", UNKNOWN),
+    ("GET /api/v1/queue/{queue}: 200.depth: may be \"null\" now", UNKNOWN),
+    ("GET /api/v1/queue/{queue}: 200.bytes: may be \"null\" now", UNKNOWN),
+];
+
+const BACK_OFF: &str = "the shortest outage used all attempts; 0 can still be set";
+const BURSTS: &str = "it refused webhooks that their sender never repeats; 100 can still be set";
 const OMITTED: &str =
     "it was always left out when empty or false; only the document said otherwise";
 const PATCHED: &str = "clients made from the document sent all defaults to change one limit; what is done without it is the same";

@@ -4,7 +4,7 @@
 //! What this does not see: rules that stand only in descriptions, such as the most bytes of a name, and what a route does.
 
 use super::broker::{ClockFrom, Served};
-use super::corrections::{ROUTES, hold};
+use super::corrections::{NEWEST_ROUTES, ROUTES, hold};
 use super::{read_json, released, releases};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -281,7 +281,12 @@ fn every_released_route_is_documented() {
         println!("{}", release.display());
         let corrected = ROUTES.iter().find(|(commit, _)| release.ends_with(commit));
         let lost = narrowed(&read_json(&release.join("openapi.json")), &now);
-        hold(&lost, corrected.map_or(&[], |(_, lines)| lines));
+        let mut corrected = corrected.map_or(Vec::new(), |(_, lines)| lines.to_vec());
+        let is_newest = release.ends_with("f57e418b");
+        let newest = NEWEST_ROUTES.iter();
+        corrected
+            .extend(newest.filter(|(line, _)| is_newest || lost.iter().any(|gone| gone == line)));
+        hold(&lost, &corrected);
     }
 }
 

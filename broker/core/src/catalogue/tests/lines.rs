@@ -17,7 +17,7 @@ fn golden() -> Vec<(Record, &'static str)> {
     let declare = Record::Declare {
         id,
         name,
-        settings: QueueSettings::default(),
+        settings: settings(30_000),
         revision: 1,
         at_ms: 1_700_000_000_000,
         first_id: None,

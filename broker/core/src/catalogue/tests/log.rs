@@ -250,7 +250,8 @@ proptest! {
 
 #[test]
 fn an_extra_setting_survives_a_released_declaration_and_a_compaction() {
-    let (mut written, mut config) = (Written::new(), crate::api::QueueConfig::default());
+    let (mut written, mut config) =
+        (Written::new(), crate::api::QueueConfig::from(settings(30_000)));
     config.extra.trial = 7;
     let planned = written.catalogue.plan_declare_among(1, &name("a"), &config, None, 5);
     let record = planned.unwrap().1.unwrap();

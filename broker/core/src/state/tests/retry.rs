@@ -128,7 +128,7 @@ fn the_delay_of_a_queue_doubles_within_its_bound_and_is_spread() {
         let bounds = (all.iter().min().copied(), all.iter().max().copied());
         assert_eq!(bounds, (Some(full.div_ceil(2)), Some(full)), "attempt {attempt}");
     }
-    assert_eq!(delay_ms(&QueueSettings::default(), 3, 7), 0);
+    assert_eq!(delay_ms(&QueueSettings { retry_delay_ms: 0, ..settings.clone() }, 3, 7), 0);
     assert_eq!(delay_ms(&QueueSettings { retry_delay_ms: 1, ..settings }, 1, 7), 1, "never none");
 }
 

@@ -1,8 +1,9 @@
 //! The order of what can go, and ordered queues.
 
+use broker_tests::common::no_backoff;
 use broker_tests::scene::{Scene, TICK, WINDOW, each, of, overall, texts};
 use plimsoll::fs::sim::OpKind;
-use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, QueueSettings, Seq, Verb};
+use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, Seq, Verb};
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use serde_json::json;
@@ -120,7 +121,7 @@ async fn an_ordered_queue_refuses_what_it_cannot_keep_in_order() {
         assert!(matches!(refused, Err(Fault::Invalid(why)) if why.contains(says)), "{says}");
     }
     assert_eq!(scene.all().await, "");
-    let changed = scene.broker.declare(&scene.queue, QueueSettings::default(), Some(1)).await;
+    let changed = scene.broker.declare(&scene.queue, no_backoff(), Some(1)).await;
     assert!(changed.unwrap_err().to_string().contains("ordering_key cannot be changed"));
     let settings = json!({ "ordering_key": [{ "header": "customer" }], "when_ordering_key_missing": "unordered" });
     let lenient = scene.beside("lenient", settings).await;

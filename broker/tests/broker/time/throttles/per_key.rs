@@ -1,5 +1,6 @@
 //! `max_in_flight_per_key`.
 
+use broker_tests::common::no_backoff;
 use broker_tests::scene::{DAY, Scene, TICK, WINDOW, each, of, texts};
 use plimsoll_broker::api::{Band, NewMessage, NoMessages, QueueSettings, Verb};
 use serde_json::json;
@@ -36,7 +37,7 @@ async fn a_new_limit_counts_what_is_out_by_fairness_key() {
     scene.publish_all(vec![NewMessage { fairness_key: Some("a".into()), ..of("1") }; 9]).await;
     assert_eq!(scene.take(2).await.len(), 2);
     for (revision, max, more) in [(1, 3, 1), (2, 1, 0), (3, 5, 2), (4, 0, 4)] {
-        let settings = QueueSettings { max_in_flight_per_key: max, ..QueueSettings::default() };
+        let settings = QueueSettings { max_in_flight_per_key: max, ..no_backoff() };
         scene.broker.declare(&scene.queue, settings, Some(revision)).await.unwrap();
         assert_eq!(scene.take(9).await.len(), more, "at most {max}");
     }

@@ -257,6 +257,7 @@ impl Run {
         for limit in ["max_queue_depth", "max_delayed"] {
             settings[limit] = json!(2_000_000);
         }
+        settings.as_object_mut().unwrap().entry("retry_delay_ms").or_insert(json!(0));
         settings["lease_ms"] = json!(12 * HOUR_MS);
         self.must(&format!("PUT /queue/{queue}"), settings);
     }

@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn the_back_off_doubles_up_to_the_longest_unless_the_queue_has_its_own() {
-        let plain = QueueSettings::default();
+        let plain = QueueSettings { retry_delay_ms: 0, ..QueueSettings::default() };
         let seconds = |attempt, chance| back_off(&plain, attempt, chance).unwrap().as_secs();
         assert_eq!([1, 2, 3, 1000].map(|attempt| seconds(attempt, 1.0)), [5, 10, 20, 3600]);
         assert_eq!(seconds(2, 0.0), 5);

@@ -114,7 +114,7 @@ impl Receive {
             let acked = queue.ack_all(deliveries).await;
             return acked.into_iter().try_for_each(|acked| Ok(acked.map(drop)?));
         }
-        let nack = |delivery: Delivery| delivery.nack().into_future();
+        let nack = |delivery: Delivery| delivery.nack().delay(Duration::ZERO).into_future();
         let mut nacking: JoinSet<_> = deliveries.into_iter().map(nack).collect();
         while let Some(nacked) = nacking.join_next().await {
             nacked.map_err(|error| Failure::io("wait for", "a nack", &error.into()))??;

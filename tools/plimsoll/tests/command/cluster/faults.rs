@@ -223,7 +223,8 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
 #[test]
 fn an_empty_node_starts_no_cluster_unless_it_is_told_to() {
     let mut nodes = Nodes::none();
-    serve(&nodes, 1, &nodes.own_flags(1)).exits(3).says(&["--join", "--bootstrap"]);
+    let usual = format!("serve --data {{}}/data {}", nodes.own_flags(1));
+    run(&usual, &nodes.home(1)).exits(3).says(&["--join", "--bootstrap"]);
     nodes.start(1);
     nodes.ask(1, "PUT /queue/jobs", "{}").has(201);
     nodes.kill(1);

@@ -42,7 +42,7 @@ fn the_conflict_that_a_retry_causes_uses_no_attempt() {
     ask(broker.url(), "PATCH", "/api/v1/queue/jobs", r#"{"retry_delay_ms":1}"#).has(200);
     let mut statuses = [504, 409, 409, 409].into_iter();
     let api = verbatim(move |_, _| response(statuses.next().unwrap_or(200), "", ""));
-    let mut forward = Forwarding::start(&broker, &format!("{api} --probe-interval 10ms"), &dir);
+    let mut forward = Forwarding::start(&broker, &format!("{api} --probe-interval 100ms"), &dir);
     assert_eq!([(); 2].map(|()| forward.next_end()["result"].take()), ["failed", "done"]);
 }
 
