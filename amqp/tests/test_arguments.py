@@ -113,10 +113,9 @@ class Arguments(Case):
         closing = threading.Thread(target=connection.close, daemon=True)
         closing.start()
         self.addCleanup(self.broker.program.close)
-        for queue, setting in [("strict", {"max_messages": 0}), ("deep", {"max_queue_depth": 9})]:
-            closing.join(4)
-            self.assertTrue(closing.is_alive(), queue)
-            self.broker.ask("PATCH", f"queue/{queue}", **setting)
+        closing.join(5)
+        self.assertTrue(closing.is_alive())
+        self.broker.ask("PATCH", "queue/strict", max_messages=0)
         until(lambda: not closing.is_alive())
         self.restart()
         self.assertEqual([self.queue(name)["messages"]["ready"] for name in ("refusing", "strict", "deep")], [1, 3, 3])

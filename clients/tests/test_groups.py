@@ -352,9 +352,9 @@ class Groups(Application):
         line = {"payload": json.dumps({"attempts": [[["last", "a"]]]}), "headers": {"job": "parent"}}
         for published in (2, 4):
             self.broker.ask("PUT", path, result_retention_ms=600_000)
-            self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
+            id = self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON).json()["results"][0]["id"]
             worker = self.worker()
-            self.assertHas(self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000"), how="acked")
+            self.assertHas(self.broker.ask("GET", f"{path}/messages/{id}/result?wait_ms=25000"), how="acked")
             self.assertHas(self.ask("GET")["totals"], published=published)
             worker.close()
             self.broker.ask("DELETE", path)

@@ -119,6 +119,7 @@ class Jobs(Case):
 
     @also_on_fake
     def test_a_failed_job_backs_off_even_in_a_queue_without_a_retry_delay(self):
+        self.ask("PATCH", retry_delay_ms=0)
         self.enqueue("fail")
         self.start("jobs")
         self.until_queue("messages.delayed", 1)

@@ -66,4 +66,5 @@ class Schedules(Case):
         self.calls(["schedule_job", "sum", "add", {"x": 2, "y": 3}, {"every_ms": 1000}], settings={})
         self.start("jobs")
         until(lambda: self.ask("GET")["totals"]["acked"] > 0)
-        self.assertHas(self.ask("GET", "/messages/1/result"), result=5)
+        id = self.ask("GET", "/schedules/sum")["last"]["id"]
+        self.assertHas(self.ask("GET", f"/messages/{id}/result?wait_ms=25000"), result=5)

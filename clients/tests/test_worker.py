@@ -37,7 +37,7 @@ class Worker(Case):
 
     @also_on_fake
     def test_an_error_gives_back_and_a_reject_does_not(self):
-        self.ask("PATCH", max_attempts=2)
+        self.ask("PATCH", max_attempts=2, retry_delay_ms=0)
         for do in ("fail", "reject", "nothing"):
             self.add(do)
         self.start("work")
@@ -241,5 +241,5 @@ class Worker(Case):
         self.assertHas(worker.event(), code="QUEUE_NOT_FOUND")
         self.ask("PUT")
         worker.release()
-        self.add()
-        self.assertHas(worker.event(), id="1")
+        id = self.add()
+        self.assertHas(worker.event(), id=id)

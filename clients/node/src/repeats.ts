@@ -90,7 +90,7 @@ function rank(attempt: Attempt, shared: string, own: unknown): number {
 
 /** The same in each run of a job, also after a dead-letter queue. */
 export function origin({ id, queue, payload, publishedMs, firstId, headers }: Message): string {
-  // A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
+  // Before 0.5.0, a queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
   return digest([firstId ?? `${id}:${queue}:${'job' in headers ? publishedMs : 0}`, digest(payload)])
 }
 

@@ -91,7 +91,7 @@ def is_first_use(parent: Message, queue: str, name: str, check: int) -> bool:
 
 def origin(parent: Message) -> str:
     """The same in each run of a job, also after a dead-letter queue."""
-    # A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
+    # Before 0.5.0, a queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
     source = parent.first_id or f"{parent.id}:{parent.queue}:{parent.published_ms if 'job' in parent.headers else 0}"
     return digest([source, hashlib.sha256(parent.payload).hexdigest()])
 
