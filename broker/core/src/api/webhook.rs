@@ -26,7 +26,7 @@ pub struct Webhook {
     /// A second secret that is accepted too, while the sender changes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_secret: Option<WebhookSecret>,
-    /// At most 16 headers of the request, in lower case, that become headers of the message.
+    /// At most 16 headers of the request, in lower case, that become headers of the message. `x-github-event` from GitHub always does.
     #[serde(default)]
     pub headers: Vec<String>,
     /// How many signed requests are taken each second, and at once; 1 to 1,000,000.
@@ -122,6 +122,13 @@ impl Webhook {
             _ => Some(secret.into()),
         };
         key.filter(|key| !key.is_empty()).map(WebhookKey::Shared)
+    }
+
+    /// The headers of a request that its message keeps. Nothing in GitHub's body says which event it is.
+    pub(crate) fn kept_headers(&self) -> impl Iterator<Item = &str> {
+        let event = (self.sender == WebhookSender::Github).then_some("x-github-event");
+        let listed = self.headers.iter().map(String::as_str);
+        listed.filter(move |name| Some(*name) != event).chain(event)
     }
 
     /// What requests are checked with.

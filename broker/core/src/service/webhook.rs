@@ -109,10 +109,10 @@ impl Unverified<'_> {
         };
         // Only now, so that strangers cannot use up the rate.
         caller.take_webhook_turn(queue).await?;
-        let kept = |name: &String| Some((name.clone(), headers(name)?.to_owned()));
+        let kept = |name: &str| Some((name.to_owned(), headers(name)?.to_owned()));
         let message = NewMessage {
             payload: body,
-            headers: hook.headers.iter().filter_map(kept).collect(),
+            headers: hook.kept_headers().filter_map(kept).collect(),
             content_type: headers("content-type").map(str::to_owned),
             key: Some(format!("webhook:{id}")),
             correlation_id: Some(id),

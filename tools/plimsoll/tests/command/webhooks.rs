@@ -284,3 +284,23 @@ fn a_node_that_has_handed_a_queue_over_still_takes_its_webhooks() {
     }
     assert_eq!(nodes.drain(1, "jobs"), sent);
 }
+
+#[test]
+fn the_defaults_take_a_burst_from_github_and_keep_the_name_of_each_event() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.path(""));
+    let settings = json!({ "webhook": { "sender": "github", "secret": SECRET } });
+    ask(broker.url(), "PUT /queue/jobs", &settings.to_string()).has(201);
+    std::thread::scope(|scope| {
+        for sender in 0..10 {
+            let url = broker.url();
+            scope.spawn(move || {
+                for body in (0..30).map(|nth| format!("{sender}-{nth}")) {
+                    ask(url, &(github(SECRET, &body) + "\r\nX-GitHub-Event: push"), &body).has(200);
+                }
+            });
+        }
+    });
+    let got = ask(broker.url(), "POST /queue/jobs/receive", "").json();
+    assert_eq!(got["messages"][0]["headers"], json!({ "x-github-event": "push" }));
+}
