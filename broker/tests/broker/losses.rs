@@ -93,6 +93,37 @@ async fn a_repair_of_the_newest_message_takes_no_other_along() {
     stop(broker).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_repair_only_messages_are_counted_and_no_id_comes_again() {
+    let kinds: [fn(&mut NewMessage); 3] = [
+        |_| {},
+        |message| message.fairness_key = Some("a".to_owned()),
+        |message| message.delay_ms = 1,
+    ];
+    for (kind, lost) in kinds.into_iter().flat_map(|kind| [1, 150, 300].map(|lost| (kind, lost))) {
+        let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
+        let broker = start(dir.path(), ShardLog::Never).await;
+        declare(&broker, &jobs).await;
+        let mut all = Vec::from_iter((1..=300).map(|id| message(&format!("  {id} "))));
+        all.iter_mut().for_each(kind);
+        assert!(broker.publish(&jobs, all).await.unwrap().iter().all(Result::is_ok));
+        stop(broker).await;
+        let payload = format!("  {lost} ");
+        let file = last_file(&last_file(dir.path().join(LANE).parent().unwrap()));
+        let bytes = fs::read(&file).unwrap();
+        let at = bytes.windows(payload.len()).position(|bytes| bytes == payload.as_bytes());
+        flip_and_repair(dir.path(), &file, at.unwrap());
+        // The second start has the gap from a snapshot.
+        stop(start(dir.path(), ShardLog::Never).await).await;
+        let broker = start(dir.path(), ShardLog::Never).await;
+        let counts = broker.show(&jobs).await.unwrap().summary.counts;
+        assert_eq!(counts.ready + counts.delayed, 299, "without {lost}");
+        assert!(publish(&broker, &jobs, "301").await > 300, "without {lost}");
+        assert_eq!(drain(&broker, &jobs).await, (1..=301).filter(|id| *id != lost).collect());
+        stop(broker).await;
+    }
+}
+
 /// Messages 1 to 4 are given back, dead, cancelled and in flight. The three that stay are then only in the side log.
 async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
     let first = receive(broker, queue, 2, PATIENCE).await;

@@ -178,6 +178,9 @@ impl fmt::Display for QueueId {
     }
 }
 
+/// New ids begin so much later than the known ones end if others were given out: after a restore, or the loss of the newest messages.
+pub(crate) const ID_GAP: u64 = 1 << 32;
+
 /// A message's number in its queue: its identity and its order. Rises for ever, with gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Seq(pub u64);

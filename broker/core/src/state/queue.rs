@@ -302,9 +302,10 @@ impl Queue {
         if !first && state.fresh() == 0 {
             state.consumed = state.total;
         }
-        // A log whose records are all freed does not say how much there was. Were it taken for nothing, the sizes of what is published
+        // A log whose newest records are freed or lost does not say how much there was. Were it taken for nothing, the sizes of what is published
         // next would be counted as consumed after another start.
-        let total = if first && total == 0 { state.consumed } else { total };
+        let is_too_low = first && (total == 0 || end >= state.cursor);
+        let total = if is_too_low { total.max(state.consumed) } else { total };
         (state.end, state.total) = (end, total);
         if first {
             self.forget_from(Place { band, offset: end });

@@ -53,7 +53,13 @@ fn a_damaged_message_is_missing_until_an_operator_has_it_delivered_again() {
     queue(&broker, "reconcile jobs --yes").exits(2);
     queue(&broker, "reconcile jobs --release").exits(2).says(&["needs --yes"]);
     let told = queue(&broker, "reconcile jobs --redeliver --yes").exits(0);
-    assert!(told.text().starts_with("redelivered 1 missing message of jobs: "), "{}", told.text());
+    assert!(
+        told.text().starts_with(
+            "delivering again what the files still have for 1 missing message of jobs: "
+        ),
+        "{}",
+        told.text()
+    );
     let received = drain();
     assert!(received.contains("fragile") && !received.contains("done"), "{received}");
     let again = queue(&broker, "reconcile jobs --redeliver --yes --json").exits(0).json();

@@ -3,7 +3,7 @@
 //! Nothing else writes to such a queue, so the nth message of a band has offset n. That makes every batch safe to repeat.
 
 use super::Sink;
-use crate::api::{Band, Fault, QueueId, SCHEDULE_HEADER, Seq, StoredMessage, Turn};
+use crate::api::{Band, Fault, ID_GAP, QueueId, SCHEDULE_HEADER, Seq, StoredMessage, Turn};
 use crate::backup::Scheduled;
 use crate::dedup::{DedupEntry, Digests};
 use crate::event::{DeliveredItem, DeliveryId, Event, Hold, Place, ThrottleEvent};
@@ -20,9 +20,6 @@ use crate::timetable::{self, Change};
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, Record, WriteClass};
 use std::sync::Arc;
-
-/// New ids begin so much later than the saved ones end: the source has given out more ids since the backup.
-const ID_GAP: u64 = 1 << 32;
 
 /// A batch whose messages are in their log, or not.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 //! by which a load notices missing files.
 
 mod events;
+mod gaps;
 mod high_water;
 mod memory;
 mod open;

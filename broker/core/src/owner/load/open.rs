@@ -176,7 +176,9 @@ impl Loader {
                     let key = Key { text: &text, publisher };
                     shard.dedup.restore_message(queue, key, entry, millis, &now);
                 }
-                let next = confirm_log(&mut shard.state, queue, band, &log, last, &shard.side_log);
+                let numbers = (shard.queues[&queue].meta.first_seq(), last);
+                let next =
+                    confirm_log(&mut shard.state, queue, band, &log, numbers, &shard.side_log);
                 restore_waiting(&mut shard.state, queue, band, waiting);
                 let known = shard.next_seq.entry(queue).or_insert(next);
                 *known = next.max(*known);

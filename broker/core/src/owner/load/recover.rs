@@ -2,9 +2,10 @@
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
 use super::events::{Snapshots, drop_unfinished, find_relocated, forecast, replay, scan};
+use super::gaps;
 use super::high_water::HighWaterMarks;
 use super::memory::Needed;
-use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
+use crate::api::{Band, ByQueue, ID_GAP, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Key};
@@ -263,7 +264,7 @@ pub(crate) fn load(
                 runtime.refuse(why, there());
                 break;
             }
-            next = next.max(confirm_log(&mut state, id, band, &log, last, &side_log));
+            next = next.max(confirm_log(&mut state, id, band, &log, (first, last), &side_log));
             restore_waiting(&mut state, id, band, found);
             let total = state.queue(id).map_or(0, |queue| confirmed_bytes(queue, band));
             runtime.lanes.insert(band, Lane::new(LaneState::Open(log), total));
@@ -444,9 +445,10 @@ fn check_lost(log: &LaneLog, error: &ReadError) -> Result<(), LoadError> {
     Err(LoadError::Read { log: log.name().clone(), error: error.clone() })
 }
 
-/// The head of a log's last message; none if its last segment holds none, or it is lost.
+/// The head of a log's last message, before any gap at its end; none if it holds none, or that is damaged.
 pub(super) fn last_head(log: &LaneLog) -> Result<Option<message::MessageHead>, LoadError> {
-    let Some(last) = log.durable().0.checked_sub(1) else { return Ok(None) };
+    let end = gaps::end_before(&gaps::declared(&log.own), log.durable());
+    let Some(last) = end.0.checked_sub(1) else { return Ok(None) };
     let head = log.read_from(Offset(last)).and_then(|mut reader| {
         reader.next_with(|_, _, found| message::decode_head(found.headers).ok())
     });
@@ -505,32 +507,40 @@ fn restore_carried(
     Ok(saved)
 }
 
-/// Tells the state what a log holds, and gives the number that the queue's next message has at least.
+/// Tells the state what a log holds, and gives the number that the queue's next message has at least. `first` is the lowest
+/// number that the queue gives.
 pub(super) fn confirm_log(
     state: &mut state::Shard,
     id: QueueId,
     band: Band,
     log: &LaneLog,
-    last: Option<message::MessageHead>,
+    (first, last): (Seq, Option<message::MessageHead>),
     side: &Log,
 ) -> Seq {
     state.with_parts.extend(log.parts.last().map(|_| id));
-    let next = last.map_or(Seq(1), |head| Seq(head.seq.0 + 1));
+    let mut next = last.map_or(Seq(1), |head| Seq(head.seq.0 + 1));
     let Some(mut queue) = state.queue_mut(id) else { return next };
-    queue.confirmed(band, log.durable(), last.map_or(0, |head| head.total), next);
+    let (gaps, end) = (gaps::declared(&log.own), log.durable());
+    let newest = Place { band, offset: Offset(end.0.saturating_sub(1)) };
+    let is_newest_lost =
+        gaps.last().is_some_and(|gap| gap.end == end) || last.is_none() && end > Offset::ZERO;
+    if is_newest_lost && !queue.was_taken(newest) {
+        // Nothing says which numbers the lost messages had.
+        next = Seq(next.max(first).max(queue.next_seq()).0.saturating_add(ID_GAP));
+    }
+    queue.confirmed(band, end, last.map_or(0, |head| head.total), next);
     restore_relocated(&mut queue, id, band, &log.own, side);
     let (from, to) = (queue.floor(band), log.head());
     if from < to {
         tracing::error!(log = %log.name(), %from, %to, "messages that were not finished are missing");
         queue.pass_gap(band, from..to);
     }
-    let cursor = queue.cursor(band);
-    // Behind the cursor a repair may have declared a gap, of as many offsets as the file could hold: nobody's depth.
-    if cursor < log.durable()
-        && let Err(ReadError::Gone { next: behind, .. }) = log.read_from(cursor)
-    {
-        tracing::error!(log = %log.name(), from = %cursor, to = %behind, "skipping messages that a repair declared lost");
-        queue.pass_gap(band, cursor..behind);
+    // Now, because they would count as ready messages until a reader had come to them.
+    for gap in gaps {
+        if !queue.was_taken(Place { band, offset: Offset(gap.end.0 - 1) }) {
+            tracing::error!(log = %log.name(), from = %gap.start, to = %gap.end, "skipping messages that a repair declared lost");
+        }
+        queue.pass_gap(band, gap);
     }
     next
 }

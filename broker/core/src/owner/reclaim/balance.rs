@@ -61,8 +61,8 @@ fn read_through(sources: &Sources, Reconciled(ranges): &Reconciled) -> Result<()
 
 fn unreadable(error: ReadError) -> Fault {
     tracing::error!(%error, "missing messages cannot be delivered again");
-    let why = "a record in the kept files cannot be read, so nothing was changed: release the missing messages, or restore or \
-               repair the queue's log first";
+    let why = "a record in the kept files cannot be read, so nothing was changed: release the missing messages, or first \
+               restore the file from a copy";
     Fault::Invalid(why.into())
 }
 

@@ -141,8 +141,11 @@ impl Reconcile {
             return Err(Failure::new(Exit::Io, sentence));
         };
         let messages = count(missing, "missing message");
-        let (verb, done) =
-            if self.release { ("Give up", "released") } else { ("Redeliver", "redelivered") };
+        // A missing message may be gone from its file, so a redelivery cannot promise it.
+        let (verb, done) = match self.release {
+            true => ("Give up", "released"),
+            false => ("Redeliver", "delivering again what the files still have for"),
+        };
         let asks = !self.yes && missing != 0;
         if asks && !confirm::ask(format_args!("{verb} {messages} of {}?", self.queue))? {
             return Err(Failure::usage(format!("{} was not changed", self.queue)));
