@@ -1,4 +1,4 @@
-"""The application for Dramatiq, with confirms unless OWN_DEFAULTS is set. It has no backend for results over AMQP, so a callback gets them."""
+"""The application for Dramatiq, with confirms unless OWN_DEFAULTS is set. A callback gets results, as it has no backend for AMQP."""
 # The linters' environment lacks Dramatiq.
 # mypy: disable-error-code="import-not-found, untyped-decorator"
 

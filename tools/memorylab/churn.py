@@ -50,7 +50,8 @@ class Churn(unittest.TestCase):
     def declare(self, client: Client, queue: str) -> None:
         throttle = {"name": f"{queue}.api", "key": [{"header": "job"}], "limits": [{"count": 1_000, "per_ms": 1_000}]}
         webhook = {"sender": "github", "secret": "secret"}
-        client.ask("PUT", f"queue/{queue}", groups=True, retry_delay_ms=0, result_retention_ms=10_000, throttles=[throttle], webhook=webhook)
+        times = {"retry_delay_ms": 0, "result_retention_ms": 10_000}
+        client.ask("PUT", f"queue/{queue}", groups=True, throttles=[throttle], webhook=webhook, **times)
 
     def over_http(self, admin: Client, name: str) -> None:
         self.use_queue(admin, "lasting", name)

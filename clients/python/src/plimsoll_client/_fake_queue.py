@@ -13,7 +13,13 @@ from ._repeats import TRACE_HEADERS
 Fields = dict[str, Any]
 
 # The settings that the fake acts on. It stores others without a look.
-SETTINGS: Fields = {"max_attempts": 5, "lease_ms": 30_000, "retry_delay_ms": 10_000, "retry_delay_max_ms": 3_600_000, "result_retention_ms": 0}
+SETTINGS: Fields = {
+    "max_attempts": 5,
+    "lease_ms": 30_000,
+    "retry_delay_ms": 10_000,
+    "retry_delay_max_ms": 3_600_000,
+    "result_retention_ms": 0,
+}
 KEY_WINDOW_MS = 300_000
 DEADLINE_MS = 7 * 86_400_000
 PAYLOAD_MAX = 256 << 10
