@@ -121,6 +121,8 @@ summary() {
         printf 'not run on this machine: %d\n' "$(wc -l <"$1")"
         sort "$1"
     fi
+    # The end of a run's output may be all that somebody sees of it.
+    grep -s -m 5 -A 4 "^thread .* panicked at" <(sed -n '/^failures:$/,/^test result:/p' "$SCRATCH/tests.log" 2>/dev/null) || true
     printf '  began    took processor\n'
     sort -sn "$SCRATCH/summary"
     passed=$(grep -c ': ok$' "$SCRATCH/summary" || true)

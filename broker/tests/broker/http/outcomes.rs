@@ -1,6 +1,8 @@
 //! What became of messages, and the results of their acks.
 
+use broker_tests::scene::Scene;
 use broker_tests::served::Served;
+use plimsoll_broker::broker::Broker;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testkit::asynchronous::until;
@@ -49,7 +51,7 @@ async fn a_publisher_waits_for_its_result_which_outlasts_a_restart_and_not_its_q
 #[tokio::test(flavor = "multi_thread")]
 async fn a_result_that_is_said_to_be_kept_survives_a_power_cut() {
     let mut scene =
-        broker_tests::scene::Scene::with(json!({ "result_retention_ms": 60_000 }), |_| ()).await;
+        Scene::with(json!({ "result_retention_ms": 60_000 }), |_| ()).await;
     for id in 1..=3 {
         let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
         served.publish("jobs", "x").await;
@@ -87,10 +89,14 @@ async fn a_result_goes_when_its_time_is_over_and_costs_nothing_without_a_retenti
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_holds_up_no_ack_and_its_result_is_written_later() {
-    let served = Served::new().await;
-    served.declare_with("jobs", json!({ "result_retention_ms": 3_600_000 })).await;
-    served.publish("jobs", "x").await;
-    served.publish("jobs", "y").await;
+    // Results may take the first half of the space between the levels hard and reserve, so the test needs a disk of its own.
+    let mut scene = Scene::with(json!({ "result_retention_ms": 3_600_000 }), |options| {
+        (options.clock, options.node.segment_size) = (None, 1 << 20);
+    })
+    .await;
+    scene.fs.set_capacity(Some(1 << 30));
+    scene.publish("x y z").await;
+    let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
     served.ask_as("", "PATCH /limits", HARD).await.is(200, "");
     until("the disk refuses", async || served.get("/node").await["level"] == "hard").await;
     let result = |len: usize| json!({ "result": "x".repeat(len - 2) });
@@ -102,11 +108,24 @@ async fn a_full_disk_holds_up_no_ack_and_its_result_is_written_later() {
         .is(400, "INVALID_REQUEST");
     assert_eq!(served.work("jobs", "ack", result(65_536)).await.json()["result_kept"], true);
     assert_eq!(outcome(&served, "jobs", 1, 0).await.json()["state"], "in_flight");
-    tokio::time::sleep(Duration::from_millis(400)).await;
+
+    let free = || scene.broker.nodes()[0].pressure().disks[0].free;
+    let capacity = scene.fs.used() * 3 / 2;
+    scene.fs.set_capacity(Some(capacity));
+    until("less than half is free", async || free() < capacity / 2).await;
+    let acked = served.work("jobs", "ack", result(100)).await.json();
+    assert_eq!(acked, json!({ "result": "done", "result_kept": false }));
+    scene.fs.set_capacity(Some(1 << 30));
     served.ask_as("", "PATCH /limits", r#"{"disk":null}"#).await.is(200, "");
     until("the disk has room", async || served.get("/node").await["level"] != "hard").await;
-    let served = served.again(|_| {}).await;
-    assert_eq!(outcome(&served, "jobs", 2, 0).await.json()["result"], result(65_536)["result"]);
+    served.leave_broker();
+    scene.broker.stop().await;
+    scene.broker = Broker::start(scene.options.clone()).await.unwrap();
+    let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
+    for (id, len) in [(2, 65_536), (3, 100)] {
+        assert_eq!(outcome(&served, "jobs", id, 0).await.json()["result"], result(len)["result"]);
+    }
+    served.leave_broker();
 }
 
 #[tokio::test(flavor = "multi_thread")]
