@@ -333,3 +333,15 @@ async fn of_a_batch_whose_one_log_fails_each_line_is_answered_for_itself() {
     assert!(found.len() - even <= unknown.len(), "{found:?}");
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ack_is_late_by_the_clock_also_before_a_tick_has_ended_its_lease() {
+    let scene = broker_tests::scene::Scene::new(&[], "").await;
+    for _ in 0..5 {
+        scene.publish("job").await;
+        let got = scene.take(1).await;
+        scene.pass(Duration::ZERO).await;
+        scene.clock.advance(broker_tests::scene::DAY);
+        assert_eq!(ack(&scene.broker, &scene.queue, &got[0].receipt).await, Settled::Late);
+    }
+}

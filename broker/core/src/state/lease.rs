@@ -16,6 +16,11 @@ pub struct Expired {
     pub exhausted: Vec<DeliveryId>,
 }
 
+/// Gives a lease that has run out a later end, or none. It takes the holder, the lease's end and length, and whether it is a last attempt.
+pub(crate) trait Later: Fn(Option<&ConsumerName>, u64, u64, bool) -> Option<u64> {}
+
+impl<F: Fn(Option<&ConsumerName>, u64, u64, bool) -> Option<u64>> Later for F {}
+
 impl Queue {
     /// When the next lease ends, in the boot clock's milliseconds.
     #[must_use]
@@ -42,26 +47,35 @@ impl Queue {
     }
 
     /// Looks at the first `max` leases that have run out by `now_ms`, and moves those for which `later` gives a new end. Says how many it
-    /// has not moved. `later` also learns the lease's end and length, and whether it is a last attempt. In memory only.
+    /// has not moved. In memory only.
     pub(crate) fn prolong(
         &mut self,
         now_ms: u64,
         max: usize,
-        later: impl Fn(Option<&ConsumerName>, u64, u64, bool) -> Option<u64>,
+        later: impl Later,
     ) -> usize {
         let mut left = 0;
         for place in Vec::from_iter(self.overdue(now_ms).take(max)) {
             let id = self.last_delivery(place);
-            let until = self.tracked.get(&place).and_then(|leased| {
-                let is_last = self.settings.is_exhausted(leased.counted());
-                later(leased.consumer.as_ref(), leased.until_ms, leased.lease_ms.into(), is_last)
-            });
+            let until = self.later_end(place, &later);
             match id.zip(until) {
                 Some((id, until)) => self.begin_lease(&id, until),
                 None => left += 1,
             }
         }
         left
+    }
+
+    fn later_end(&self, place: Place, later: &impl Later) -> Option<u64> {
+        let leased = self.tracked.get(&place)?;
+        let is_last = self.settings.is_exhausted(leased.counted());
+        later(leased.consumer.as_ref(), leased.until_ms, leased.lease_ms.into(), is_last)
+    }
+
+    /// Its lease has run out by `now_ms`, and would not be [prolonged](Self::prolong).
+    pub(crate) fn has_lapsed(&self, place: Place, now_ms: u64, later: &impl Later) -> bool {
+        self.tracked.get(&place).is_some_and(|leased| leased.until_ms <= now_ms)
+            && self.later_end(place, later).is_none()
     }
 
     /// Ends at most `max` leases that have run out by `now_ms`. In memory only.

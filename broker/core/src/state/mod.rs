@@ -46,6 +46,7 @@ use crate::event::Stamp;
 pub use errors::ERRORS_MAX;
 pub use expiry::{NEVER, UNKNOWN};
 pub use lease::Expired;
+pub(crate) use lease::Later;
 pub(crate) use pacing::{Changes, Phase};
 pub use plan::{Next, Ready};
 pub use queue::{BandState, Dead, Queue};

@@ -3,12 +3,12 @@
 use super::prefetch::adapts;
 use super::running::end_cancelled;
 use super::{Deliveries, FollowUp, Sink};
-use crate::api::{QueueId, SETTLE_MAX};
+use crate::api::{QueueId, SETTLE_MAX, Settled};
 use crate::event::{DeadReason, DeliveryId, End, Event, Note, ThrottleEvent};
 use crate::name::ConsumerName;
 use crate::owner::command::{Credit, HandoffOutcome, Leased};
 use crate::owner::shard::{Shard, Then};
-use crate::state::{Expired, HANDOFF_MS, Queue, Standing};
+use crate::state::{Expired, HANDOFF_MS, Later, Queue, Standing};
 use plimsoll_cluster::mirror::Lead;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,9 +28,14 @@ const RECONNECT_MS: u64 = 30_000;
 impl Deliveries {
     /// Notices a start or a stall, during which nobody could extend a lease.
     pub(crate) fn note_tick(&mut self, now_ms: u64) {
-        if self.ticked_ms.replace(now_ms).is_none_or(|last| now_ms >= last + STALL_MS) {
+        if self.has_stalled(now_ms) {
             self.resumed_ms = now_ms;
         }
+        self.ticked_ms = Some(now_ms);
+    }
+
+    fn has_stalled(&self, now_ms: u64) -> bool {
+        self.ticked_ms.is_none_or(|last| now_ms >= last + STALL_MS)
     }
 
     /// Deliveries reached their receiver, or did not.
@@ -134,6 +139,49 @@ impl Deliveries {
         FollowUp::Dispatch(queue)
     }
 
+    /// Until when a lease that has run out goes on all the same.
+    fn grace<D: Sink>(
+        &self,
+        shard: &Shard<D>,
+        now: u64,
+    ) -> impl Later + use<D> {
+        let (shared, is_in_cluster) = (Arc::clone(&shard.shared), shard.store.lead().is_some());
+        let resumed_ms = if self.has_stalled(now) { now } else { self.resumed_ms };
+        // A node that is away may know that a last attempt has reached nobody.
+        let reprieve = shared.registry.awaits_node.load(Relaxed).then_some(now + REPRIEVE_MS);
+        move |name: Option<&ConsumerName>, until, lease_ms: u64, is_last: bool| {
+            let grace = |ms: u64| Some(resumed_ms + ms).filter(|end| *end > now);
+            let end = match name.filter(|name| name.is_amqp()) {
+                Some(channel) if shared.registry.holders.holds(channel, until) => {
+                    Some(now + PROLONG_MS)
+                }
+                Some(_) => grace(PROLONG_MS).filter(|_| is_in_cluster),
+                None => grace(lease_ms.min(RECONNECT_MS)).filter(|_| shared.has_system_clock),
+            };
+            end.or(reprieve.filter(|_| is_last))
+        }
+    }
+
+    /// A lease is over by the clock, also if the ticks have not come to it yet.
+    pub(super) fn note_lateness(
+        &self,
+        shard: &Shard<impl Sink>,
+        state: &Queue,
+        ids: &[DeliveryId],
+        answers: &mut [Settled],
+    ) {
+        let now = shard.time.boot_ms();
+        if state.overdue(now).next().is_none() {
+            return;
+        }
+        let later = self.grace(shard, now);
+        for (id, answer) in ids.iter().zip(answers) {
+            if *answer == Settled::Done && state.has_lapsed(id.place, now, &later) {
+                *answer = Settled::Late;
+            }
+        }
+    }
+
     /// Leases that ended, of one queue.
     pub(crate) fn expire(
         &mut self,
@@ -150,19 +198,7 @@ impl Deliveries {
         {
             return FollowUp::Nothing;
         }
-        let grace = |ms: u64| Some(self.resumed_ms + ms).filter(|end| *end > now);
-        let (registry, has_system_clock) = (&shard.shared.registry, shard.shared.has_system_clock);
-        let is_in_cluster = shard.store.lead().is_some();
-        // A node that is away may know that a last attempt has reached nobody.
-        let reprieve = registry.awaits_node.load(Relaxed).then_some(now + REPRIEVE_MS);
-        let later = |name: Option<&ConsumerName>, until, lease_ms: u64, is_last: bool| {
-            let end = match name.filter(|name| name.is_amqp()) {
-                Some(channel) if registry.holders.holds(channel, until) => Some(now + PROLONG_MS),
-                Some(_) => grace(PROLONG_MS).filter(|_| is_in_cluster),
-                None => grace(lease_ms.min(RECONNECT_MS)).filter(|_| has_system_clock),
-            };
-            end.or(reprieve.filter(|_| is_last))
-        };
+        let later = self.grace(shard, now);
         let max = shard.state.queue_mut(queue).map_or(0, |mut of| of.prolong(now, max, later));
         let Some(state) = shard.state.queue(queue) else { return FollowUp::Nothing };
         let places = Vec::from_iter(state.overdue(now).take(max));

@@ -30,7 +30,10 @@ impl Deliveries {
         let ids: Vec<Option<DeliveryId>> =
             receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
         let known: Vec<DeliveryId> = ids.iter().flatten().copied().collect();
-        let Batch { answers, ends: ended, extended } = state.settle_all(verb, &known);
+        let Batch { mut answers, ends: ended, extended } = state.settle_all(verb, &known);
+        if !ended.is_empty() {
+            self.note_lateness(shard, state, &known, &mut answers);
+        }
         let results = settle_results(&ids, answers);
         let note = Note { at_ms: shard.time.wall_ms(), error };
         let mut events = Vec::new();

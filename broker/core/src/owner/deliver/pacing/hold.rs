@@ -95,8 +95,9 @@ impl Deliveries {
                 return FollowUp::Nothing;
             }
         };
-        let batch =
-            state.settle_all(Verb::Nack, &ids.iter().flatten().copied().collect::<Vec<_>>());
+        let known = Vec::from_iter(ids.iter().flatten().copied());
+        let mut batch = state.settle_all(Verb::Nack, &known);
+        self.note_lateness(shard, state, &known, &mut batch.answers);
         let results = settle_results(&ids, batch.answers);
         let mut items: Vec<_> = batch.ends.into_iter().flat_map(|(_, items)| items).collect();
         let held = Duration::from_millis(state.held_ms(|| shard.time.stamp()));
