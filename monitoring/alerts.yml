@@ -101,6 +101,10 @@ groups:
         expr: (increase(plimsoll_messages_given_up_total[10m]) or increase(plimsoll_messages_dead_total[10m])) > 0
         labels: {severity: warning}
         annotations: {summary: "Messages died in the last 10 minutes"}
+      - alert: PlimsollManyDeadMessages
+        expr: plimsoll_queue_dead > 10000
+        labels: {severity: warning}
+        annotations: {summary: "Queue {{ $labels.queue }} keeps more than 10,000 dead messages"}
       - alert: PlimsollJobFails
         expr: >-
           sum without (instance) (rate(plimsoll_job_failed_total[10m]))

@@ -103,6 +103,16 @@ tests:
             exp_annotations: {summary: "Queue jobs has lost track of confirmed messages, and keeps its files"}
   - interval: 1m
     input_series:
+      - {series: 'plimsoll_queue_dead{queue="jobs"}', values: '10000x10 10001x30'}
+    alert_rule_test:
+      - {alertname: PlimsollManyDeadMessages, eval_time: 9m, exp_alerts: []}
+      - alertname: PlimsollManyDeadMessages
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: jobs}
+            exp_annotations: {summary: "Queue jobs keeps more than 10,000 dead messages"}
+  - interval: 1m
+    input_series:
       - {series: 'plimsoll_queue_ready{queue="jobs"}', values: '7x40'}
       - {series: 'plimsoll_queue_consumers{queue="jobs"}', values: '1x10 0x30'}
       - {series: 'plimsoll_queue_paused{queue="jobs"}', values: '0x40'}

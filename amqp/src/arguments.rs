@@ -217,7 +217,7 @@ impl<'a> Asked<'a> {
             overflow: if drops { Overflow::DropOldest } else { Overflow::Reject },
             message_ttl_ms: self.number(MESSAGE_TTL).map_or(0, ttl_ms),
             dead_letter_expired: has_letters,
-            max_dead: if has_letters { 0 } else { defaults.max_dead },
+            max_dead: if has_letters { 0 } else { QueueSettings::EARLIER_MAX_DEAD },
             throttles: self.throttles().unwrap_or_default(),
             ..defaults
         }

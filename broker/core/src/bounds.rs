@@ -168,4 +168,12 @@ bounds! {
     ahead_kept_ms: u64 = 2_000, least 1;
     /// How long a scheduler's index is kept after the last receive. To build it again, the whole backlog may have to be read.
     index_kept_ms: u64 = 10 * 60 * 1_000, least 1;
+
+    // Pages of dead messages.
+    /// So many dead messages of a queue stay in memory.
+    dead_in_memory: usize = 10_000, least 1;
+    /// The messages of one page. With their errors they fit into the smallest file.
+    page_messages: usize = 128, least 1;
+    /// The most pages of a shard that stay open though nobody waits for them.
+    open_pages: usize = 128, least 1;
 }

@@ -22,6 +22,7 @@ mod life;
 mod limits;
 mod lives;
 mod losses;
+mod many_dead;
 mod message;
 mod missing;
 mod missing_crash;

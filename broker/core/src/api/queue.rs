@@ -55,7 +55,8 @@ pub struct QueueSettings {
     pub ordering_key: Vec<KeyPart>,
     /// What happens to a message without the ordering key.
     pub when_ordering_key_missing: OrderingKeyMissing,
-    /// The most dead messages that are kept. Beyond that, the ones that died first are deleted. 0 for no limit.
+    /// The most dead messages that are kept. Beyond that, the ones that died first are deleted. 0 for no limit. A queue that AMQP
+    /// declares without a dead-letter exchange has 10,000.
     pub max_dead: u64,
     /// The queue to which its dead messages are moved, or null.
     pub dead_letter_queue: Option<String>,
@@ -118,6 +119,22 @@ fn webhook<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<Webhook>>, D
     serde_path_to_error::deserialize(Value::from(fields)).map_err(de::Error::custom)
 }
 
+impl QueueSettings {
+    /// The default of `max_dead` before 0.5.0. It still bounds what AMQP's consumers reject.
+    #[doc(hidden)]
+    pub const EARLIER_MAX_DEAD: u64 = 10_000;
+
+    /// If an earlier version stored these, the queue takes the new default. One as AMQP declares it does not: its messages die only by a
+    /// rejection.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_earlier_max_dead(&self) -> bool {
+        let is_of_amqp =
+            matches!((self.max_attempts, self.max_queue_depth, self.max_delayed), (0, 0, 0));
+        self.max_dead == Self::EARLIER_MAX_DEAD && !is_of_amqp
+    }
+}
+
 impl Default for QueueSettings {
     fn default() -> Self {
         Self {
@@ -139,7 +156,7 @@ impl Default for QueueSettings {
             fairness_weights: BTreeMap::new(),
             ordering_key: Vec::new(),
             when_ordering_key_missing: OrderingKeyMissing::Reject,
-            max_dead: 10_000,
+            max_dead: 0,
             dead_letter_queue: None,
             result_retention_ms: 0,
             tenant_fairness: true,

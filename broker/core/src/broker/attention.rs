@@ -1,5 +1,5 @@
 //! What an operator should know now: disks and memory that run short, queues in trouble or that cannot be declared, dead letters that
-//! cannot move, dead messages that went.
+//! cannot move, dead messages that pile up or went.
 
 use super::Broker;
 use crate::api::{AttentionItem, FullQueue};
@@ -46,6 +46,7 @@ impl Broker {
             .chain(full)
             .chain(self.throttles_attention())
             .chain(letters)
+            .chain(self.inner.registry.with_many_dead().into_iter().map(of_many_dead))
             .chain(trimmed)
             .chain(scripts.into_iter().map(of_script))
             .chain(self.cluster().into_iter().flat_map(|cluster| cluster.following.attention()))
@@ -121,6 +122,15 @@ fn of_full(FullQueue { name, since_ms, limit, max }: FullQueue) -> AttentionItem
 fn of_letters((queue, why, since_ms): (QueueName, String, u64)) -> AttentionItem {
     let detail = format!("dead letters of queue {:?} wait: {why}", queue.as_str());
     of_queue("dead_letter_queue", Level::Soft.name(), &queue, since_ms, detail)
+}
+
+fn of_many_dead((queue, dead, since_ms): (QueueName, u64, u64)) -> AttentionItem {
+    let detail = format!(
+        "queue {:?} keeps {}; redrive or purge them, or set max_dead",
+        queue.as_str(),
+        counted(dead, "dead message")
+    );
+    of_queue("many_dead", Level::Soft.name(), &queue, since_ms, detail)
 }
 
 fn of_script((queue, failing): (QueueName, Failing)) -> AttentionItem {

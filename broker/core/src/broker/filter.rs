@@ -7,6 +7,9 @@ use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::Command;
 
+/// The most messages of one step of a purge. Their entries are in memory together.
+const PURGE_MAX: usize = 20_000;
+
 impl Broker {
     /// Shows each dead message that the filter takes, by number, and says how many are dead in all. Goes page by page, so that the
     /// owner serves others in between.
@@ -94,9 +97,15 @@ impl Broker {
     ) -> Result<Purged, Fault> {
         let mut ids = Vec::new();
         self.each_dead(name, filter, |dead| ids.push(dead.seq)).await?;
-        self.ask_audited(name, Action::Purge, |queue, answer| {
-            Command::PurgeDead(queue, Some(ids), answer)
-        })
-        .await
+        let mut purged = 0;
+        loop {
+            let some = Vec::from_iter(ids.drain(ids.len().saturating_sub(PURGE_MAX)..));
+            let purge = |queue, answer| Command::PurgeDead(queue, Some(some), answer);
+            let done = self.ask_audited(name, Action::Purge, purge).await?;
+            purged += done.purged;
+            if ids.is_empty() {
+                return Ok(Purged { purged, ..done });
+            }
+        }
     }
 }

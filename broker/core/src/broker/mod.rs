@@ -203,6 +203,10 @@ impl Broker {
                 cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
             } else {
                 broker.inner.begin_retention();
+                // With many queues it goes on in the background.
+                let migration = catalogue::migrate(Arc::downgrade(&broker.inner.catalogue));
+                let _ = tokio::time::timeout(Duration::from_secs(2), crate::task::spawn(migration))
+                    .await;
             }
             Ok(broker)
         })

@@ -355,7 +355,11 @@ impl Catalogue {
     pub fn compaction(&self) -> Vec<Record> {
         let begin = Record::Begin { format: self.format.clone(), next_id: self.next_id };
         let queues = self.entries().map(|queue| {
-            let newer = self.newer(queue.id).cloned().or_else(|| Newer::of(&queue.config()));
+            let known = || match queue.states_max_dead {
+                true => Some(Newer::stating_max_dead(&queue.config())),
+                false => Newer::of(&queue.config()),
+            };
+            let newer = self.newer(queue.id).cloned().or_else(known);
             Record::Queue(queue.meta.clone()).with(newer)
         });
         let end = Record::End { queues: self.len() as u64 };

@@ -97,13 +97,20 @@ impl QueueMeta {
 pub(crate) struct QueueEntry {
     pub(crate) meta: QueueMeta,
     pub(crate) extra: ExtraSettings,
+    /// See [`Newer::stating_max_dead`].
+    pub(crate) states_max_dead: bool,
 }
 
 impl QueueEntry {
     /// From the parts of a record.
     pub(super) fn new(meta: QueueMeta, newer: Option<&Newer>) -> Result<Self, Misfit> {
         let read = newer.map(|of| read_settings(of.all.clone())).transpose().map_err(Misfit)?;
-        Ok(Self { meta, extra: read.map(|(config, _)| config.extra).unwrap_or_default() })
+        let states_max_dead = newer.is_some_and(|newer| states_max_dead(&newer.all));
+        Ok(Self {
+            meta,
+            extra: read.map(|(config, _)| config.extra).unwrap_or_default(),
+            states_max_dead,
+        })
     }
 
     pub(crate) fn config(&self) -> QueueConfig {
@@ -130,6 +137,13 @@ impl Newer {
     /// What a record needs beside its [`QueueSettings`], if anything.
     pub(super) fn of(config: &QueueConfig) -> Option<Self> {
         (!is_default(&config.extra)).then(|| Self { all: declared(config), unknown: Vec::new() })
+    }
+
+    /// For a `max_dead` that was set to its earlier default on purpose. Earlier versions leave that value out.
+    pub(super) fn stating_max_dead(config: &QueueConfig) -> Self {
+        let mut all = declared(config);
+        all.insert(MAX_DEAD.to_owned(), config.max_dead.into());
+        Self { all, unknown: Vec::new() }
     }
 
     /// Whether this version cannot read some of them.
@@ -202,7 +216,14 @@ pub enum Record {
 
 /// What a record means by leaving a setting out. This is part of the format, so it does not follow the defaults of new queues.
 fn unstated() -> QueueConfig {
-    QueueSettings { retry_delay_ms: 0, ..QueueSettings::default() }.into()
+    let max_dead = QueueSettings::EARLIER_MAX_DEAD;
+    QueueSettings { retry_delay_ms: 0, max_dead, ..QueueSettings::default() }.into()
+}
+
+const MAX_DEAD: &str = "max_dead";
+
+fn states_max_dead(all: &Map<String, Value>) -> bool {
+    all.get(MAX_DEAD).is_some_and(|value| *value == QueueSettings::EARLIER_MAX_DEAD)
 }
 
 /// The settings that differ from [`unstated`]. So a new setting changes no record of a queue that does not use it, and a version that does
@@ -229,7 +250,9 @@ fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>)
             .and_then(|read| read.check().map(|()| read).map_err(|error| error.to_string()))
     };
     if let Ok(settings) = read(&all) {
-        let newer = Newer::of(&settings);
+        let stating = states_max_dead(&all).then(|| Newer::stating_max_dead(&settings));
+        // Version 0.1.0 wrote all defaults.
+        let newer = stating.filter(|stating| stating.all == all).or_else(|| Newer::of(&settings));
         return Ok((settings, newer));
     }
     let (mut known, mut unknown) = (Map::new(), Vec::new());
@@ -407,6 +430,11 @@ impl Record {
             Self::Newer(record, _) => record.set_first_id(id),
             _ => {}
         }
+    }
+
+    /// See [`Newer::stating_max_dead`].
+    pub(crate) fn stating_max_dead(&self, config: &QueueConfig) -> Self {
+        self.parts().0.clone().with(Some(Newer::stating_max_dead(config)))
     }
 
     /// The reverse of [`Record::with`].

@@ -21,7 +21,7 @@ fn name(name: &str) -> QueueName {
 }
 
 fn settings(lease_ms: u64) -> QueueSettings {
-    QueueSettings { lease_ms, retry_delay_ms: 0, ..QueueSettings::default() }
+    QueueSettings { lease_ms, retry_delay_ms: 0, max_dead: 10_000, ..QueueSettings::default() }
 }
 
 /// A catalogue and its log.

@@ -343,6 +343,10 @@ fn ends(from: &mut Reader<'_>) -> Result<Vec<(Band, Offset, u64)>, BadEvent> {
     from.list(PURGED_LEAST, |from| Ok((band(from)?, Offset(from.number()?), from.number()?)))
 }
 
+pub(crate) fn put_band(out: &mut Vec<u8>, band: Band) {
+    out.push(band.get());
+}
+
 pub(crate) fn band(from: &mut Reader<'_>) -> Result<Band, BadEvent> {
     let byte = from.byte()?;
     Band::stored(byte).ok_or_else(|| from.bad("no band"))

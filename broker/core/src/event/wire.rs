@@ -32,7 +32,7 @@ pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
 }
 
 /// A count, then that many items.
-pub(super) fn put_list<T>(out: &mut Vec<u8>, items: &[T], mut put: impl FnMut(&mut Vec<u8>, &T)) {
+pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], mut put: impl FnMut(&mut Vec<u8>, &T)) {
     put_count(out, items.len());
     items.iter().for_each(|item| put(out, item));
 }
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
     }
 
     /// What [`put_list`] wrote. Each item has at least `least` bytes.
-    pub(super) fn list<T>(
+    pub(crate) fn list<T>(
         &mut self,
         least: usize,
         mut read: impl FnMut(&mut Self) -> Result<T, BadEvent>,

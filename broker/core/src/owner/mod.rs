@@ -104,7 +104,7 @@ impl Owner {
             loader,
             deliveries: Deliveries::new(shard.queues.keys().copied(), inbox.hand.clone()),
             publishes: Publishes::new(shard.queues.keys().copied()),
-            dead_letters: DeadLetters::default(),
+            dead_letters: DeadLetters::new(Arrivals::default()),
             observer: Observer::new(Arc::clone(&inbox.tally)),
             reclaimer: Reclaimer::default(),
             timetables: Timetables::default(),
@@ -207,8 +207,11 @@ impl Owner {
 
     /// Writes what the turn has left, and reports what it has changed.
     fn finish_turn(&mut self) {
-        let Self { shard, loader, observer, reclaimer, publishes, deliveries, .. } = self;
+        let Self {
+            shard, loader, observer, reclaimer, dead_letters, publishes, deliveries, ..
+        } = self;
         dead::trim_dead(shard);
+        dead_letters.tend_pages(shard);
         publishes.advance_sharing(shard, deliveries);
         reclaimer.move_messages(shard);
         loader.open_logs(shard);

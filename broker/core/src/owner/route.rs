@@ -62,7 +62,16 @@ impl Owner {
         {
             return command.refuse(&fault);
         }
-        if self.visits(&command) > bounds::long_command() && self.shard.stopping.is_none() {
+        let has_pages = |queue: &QueueId| {
+            self.shard.state.queue(*queue).is_some_and(|state| state.pages().len() > 0)
+        };
+        let command = match command.may_need_pages().filter(has_pages) {
+            Some(queue) => self.dead_letters.open_pages_first(&mut self.shard, queue, command),
+            None => Some(command),
+        };
+        let Some(command) = command else { return };
+        let is_long = self.visits(&command) > bounds::long_command();
+        if is_long && self.long.is_none() && self.shard.stopping.is_none() {
             self.long = Some(command);
         } else if let Some(command) = self.shard.read_excerpts_first(command) {
             self.perform(command);
@@ -303,7 +312,11 @@ impl Owner {
                 publishes.follow_up(shard, deliveries, next);
             }
             Done::Publish(done) => publishes.done(shard, deliveries, done),
-            Done::Dead(done) => dead_letters.done(shard, publishes, deliveries, done),
+            Done::Dead(done) => {
+                if let Some(command) = dead_letters.done(shard, publishes, deliveries, done) {
+                    self.command(command);
+                }
+            }
             Done::Observe(done) => observer.done(shard, publishes, deliveries, done),
             Done::Reclaim(done) => reclaimer.done(shard, publishes, deliveries, done),
             Done::Backup(done) => backup::stored(shard, deliveries, *done),

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 /// The settings that a declaration names, or else means their defaults. All others are newer, or have a newer default: a declaration
 /// that leaves one out neither changes it nor conflicts over it.
-const FIRST: [&str; 15] = [
+const FIRST: [&str; 14] = [
     "max_attempts",
     "lease_ms",
     "max_queue_depth",
@@ -21,7 +21,6 @@ const FIRST: [&str; 15] = [
     "dead_letter_expired",
     "delivery",
     "data_dir",
-    "max_dead",
     "dead_letter_queue",
 ];
 

@@ -2,6 +2,7 @@
 
 use super::Frame;
 use super::balance::Cause;
+use super::pages::Summary;
 use super::queue::{Finished, How, Queue, places};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
@@ -56,6 +57,10 @@ impl Queue {
             }
             Event::Purged { ends, next_seq, dead, .. } => {
                 self.next_seq = self.next_seq.max(next_seq.0);
+                if *dead {
+                    let pages = Vec::from_iter(self.pages.iter().map(Summary::at));
+                    self.delete_pages(&pages, Cause::Purged);
+                }
                 for (band, end, total) in ends {
                     self.purge(*band, *end, *total, *dead, finished);
                 }
@@ -219,8 +224,13 @@ impl Queue {
     }
 
     pub(super) fn finish(&mut self, place: Place, how: How, cause: Cause, finished: &mut Vec<Seq>) {
-        let Some(tracked) = self.drop_entry(place) else { return };
-        self.ledger.book(cause, 1);
+        let had_entry = self.retire(place, how, finished);
+        self.ledger.book(cause, had_entry.into());
+    }
+
+    /// Drops an entry, and remembers how it ended. False if there is none.
+    pub(super) fn retire(&mut self, place: Place, how: How, finished: &mut Vec<Seq>) -> bool {
+        let Some(tracked) = self.drop_entry(place) else { return false };
         if let State::Dead(_) = tracked.state {
             self.buried.push(tracked.seq);
         }
@@ -229,6 +239,7 @@ impl Queue {
         if tracked.attempts > 0 && self.finished.insert(tracked.seq, done).is_none() {
             finished.push(tracked.seq);
         }
+        true
     }
 
     fn purge(&mut self, band: Band, end: Offset, total: u64, dead: bool, finished: &mut Vec<Seq>) {

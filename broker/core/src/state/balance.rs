@@ -152,6 +152,8 @@ impl Queue {
         if ranges.is_empty() {
             return self.write_off(Cause::Released);
         }
+        // A replay has none open.
+        self.close_pages();
         ranges.iter().for_each(|(band, range)| self.rewind(*band, range.clone()));
         // Finished messages that come again count as confirmed once more.
         self.rebase(0);

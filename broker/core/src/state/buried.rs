@@ -44,7 +44,7 @@ impl Buried {
         self.order.retain(|&(_, queue, seq)| {
             let newer = sharers.get(&(queue, seq)).and_then(|of| used.get_mut(of));
             let stays = newer.is_some_and(|newer| {
-                *newer -= 1;
+                *newer = newer.saturating_sub(1);
                 *newer < kept
             });
             if !stays {
@@ -52,6 +52,11 @@ impl Buried {
             }
             stays
         });
+    }
+
+    /// It has an entry again. Its place in the order stays, and counts for nothing.
+    pub(super) fn remove(&mut self, queue: QueueId, seq: Seq) {
+        self.all.remove(&(queue, seq));
     }
 
     pub(super) fn contains(&self, queue: QueueId, seq: Seq) -> bool {
@@ -73,7 +78,7 @@ impl Buried {
 
     /// The oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (QueueId, Seq)> {
-        self.order.iter().map(|(_, queue, seq)| (*queue, *seq))
+        self.order.iter().map(|(_, queue, seq)| (*queue, *seq)).filter(|one| self.all.contains(one))
     }
 }
 

@@ -13,24 +13,48 @@ pub const ERRORS_MAX: usize = 16_384;
 
 const LOOKED_AT: usize = 16;
 
-/// The latest texts, numbered from 1.
+/// Added to the number of a text that came from an open page.
+const OF_PAGE: u32 = 1 << 31;
+
+/// Those of open pages are apart, so that reading old errors does not displace the new ones.
 #[derive(Debug, Default)]
 pub(super) struct Errors {
-    /// How many are forgotten.
-    gone: u32,
-    texts: VecDeque<Box<str>>,
+    own: Texts,
+    of_pages: Texts,
 }
 
 impl Errors {
     /// Keeps a text, and gives its number; 0 for one that is not kept.
     pub(super) fn keep(&mut self, text: &str) -> u32 {
+        self.own.keep(text)
+    }
+
+    pub(super) fn keep_of_page(&mut self, text: &str) -> u32 {
+        OF_PAGE | self.of_pages.keep(text)
+    }
+
+    pub(super) fn get(&self, number: u32) -> Option<&str> {
+        if number < OF_PAGE { self.own.get(number) } else { self.of_pages.get(number - OF_PAGE) }
+    }
+}
+
+/// The latest texts, numbered from 1.
+#[derive(Debug, Default)]
+struct Texts {
+    /// How many are forgotten.
+    gone: u32,
+    texts: VecDeque<Box<str>>,
+}
+
+impl Texts {
+    fn keep(&mut self, text: &str) -> u32 {
         let kept = u32::try_from(self.texts.len()).unwrap_or(u32::MAX);
         let last = self.gone.saturating_add(kept);
         if self.texts.back().is_some_and(|had| **had == *text) {
             return last;
         }
-        // After four billion of them none is kept until the next start.
-        let Some(number) = last.checked_add(1) else { return 0 };
+        // After two billion of them none is kept until the next start.
+        let Some(number) = Some(last + 1).filter(|number| *number < OF_PAGE) else { return 0 };
         self.texts.push_back(text.into());
         if self.texts.len() > ERRORS_MAX {
             self.texts.pop_front();
@@ -39,7 +63,7 @@ impl Errors {
         number
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&str> {
+    fn get(&self, number: u32) -> Option<&str> {
         let at = number.checked_sub(self.gone)?.checked_sub(1)?;
         self.texts.get(usize::try_from(at).ok()?).map(|text| &**text)
     }
@@ -48,10 +72,16 @@ impl Errors {
 impl Shard {
     /// Forgets the oldest texts, until the others fit into so many bytes whatever their length.
     pub(crate) fn trim_errors(&mut self, bytes: usize) {
-        while self.errors.texts.len() > bytes / crate::event::ERROR_MAX {
-            self.errors.texts.pop_front();
-            self.errors.gone += 1;
+        let own = &mut self.errors.own;
+        while own.texts.len() > bytes / crate::event::ERROR_MAX {
+            own.texts.pop_front();
+            own.gone += 1;
         }
+    }
+
+    /// Call it only while no page is open.
+    pub(crate) fn forget_errors_of_pages(&mut self) {
+        self.errors.of_pages = Texts::default();
     }
 
     /// What the last consumer that said so said went wrong with a dead message.
@@ -105,7 +135,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_texts_are_kept_and_a_repeat_costs_nothing() {
-        let mut errors = Errors::default();
+        let mut errors = Texts::default();
         assert_eq!((errors.keep("a"), errors.keep("a"), errors.keep("b")), (1, 1, 2));
         for number in 0..ERRORS_MAX {
             errors.keep(&number.to_string());

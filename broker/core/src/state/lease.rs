@@ -48,12 +48,7 @@ impl Queue {
 
     /// Looks at the first `max` leases that have run out by `now_ms`, and moves those for which `later` gives a new end. Says how many it
     /// has not moved. In memory only.
-    pub(crate) fn prolong(
-        &mut self,
-        now_ms: u64,
-        max: usize,
-        later: impl Later,
-    ) -> usize {
+    pub(crate) fn prolong(&mut self, now_ms: u64, max: usize, later: impl Later) -> usize {
         let mut left = 0;
         for place in Vec::from_iter(self.overdue(now_ms).take(max)) {
             let id = self.last_delivery(place);

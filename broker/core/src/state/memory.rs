@@ -1,5 +1,6 @@
 //! About how much memory the state takes, from counts alone. The sizes include half-empty tree nodes, and a snapshot's copy.
 
+use super::pages::Change;
 use super::snapshot::Load;
 use super::{BandState, Frame, Queue, Shard};
 use crate::api::{Band, NewMessage, QueueId, QueueSettings, Turn};
@@ -14,6 +15,8 @@ const DETAIL: u64 = 96;
 /// A queue, and each of its logs.
 pub(crate) const QUEUE: u64 = 8 << 10;
 pub(crate) const LOG: u64 = 8 << 10;
+/// The summary of a page of dead messages.
+const PAGE: u64 = 512;
 const DELAY: u64 = 24;
 const UNIQUE_KEY: u64 = 112;
 /// A shard's record of what was drawn from a throttle's bucket.
@@ -48,6 +51,7 @@ impl Queue {
         let others = ENTRY * tracked.saturating_sub(entries)
             + of_backlog(&self.settings, Band::DEFAULT) * tracked
             + DETAIL * (self.relocated.len() + self.seen.len()) as u64
+            + PAGE * self.pages.len() as u64
             + SESSION * self.sets().len() as u64
             + LOG * self.bands.len().saturating_sub(1) as u64
             + self.groups.as_ref().map_or(0, |groups| {
@@ -121,6 +125,11 @@ impl<'a> Forecast<'a> {
                 }
             }
             (Entry::Event(event), _) => self.change(event.queue(), made_and_ended(event)),
+            (Entry::Newer { kind, queue, rest }, _) => match Change::decode(*kind, rest) {
+                Some(Change::Stored(_, rows)) => self.change(*queue, (0, rows.len())),
+                Some(Change::Recalled(_, rows)) => self.change(*queue, (rows.len(), 0)),
+                _ => {}
+            },
             _ => {}
         }
     }

@@ -19,6 +19,7 @@ mod lease_ranges;
 pub(crate) mod memory;
 mod offsets;
 mod pacing;
+pub(crate) mod pages;
 mod plan;
 mod queue;
 mod redrive;

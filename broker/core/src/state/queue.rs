@@ -3,6 +3,7 @@
 use super::balance::Ledger;
 use super::index::Index;
 use super::pacing::Pacing;
+use super::pages::Pages;
 use super::relocated::Relocated;
 use super::retention::Seen;
 use super::running::Attempt;
@@ -125,13 +126,14 @@ pub struct Queue {
     pub(super) index: Index,
     pub(super) ledger: Ledger,
     pub(super) relocated: Relocated,
+    pub(super) pages: Pages,
     pub(super) finished: BTreeMap<Seq, Finished>,
     pub(super) transfer: Option<Transfer>,
     /// Messages that were dead and left by the event that is being applied.
     pub(super) buried: Vec<Seq>,
-    /// Of which priorities a message with a fairness key was delivered last, a bit each: one without has the next turn. In memory
+    /// Of which priorities a message with a fairness key was delivered last, a bit each, modulo 64: one without has the next turn. In memory
     /// only.
-    pub(super) keyed_last: u16,
+    pub(super) keyed_last: u64,
     pub(super) pacing: Option<Box<Pacing>>,
     pub(super) groups: Option<Box<super::groups::Groups>>,
     /// Empty unless the broker has a retention.
@@ -193,10 +195,13 @@ impl Queue {
     #[must_use]
     pub fn floor(&self, band: Band) -> Offset {
         let cursor = self.cursor(band);
-        self.kept(band).next().map_or(cursor, |first| first.at.min(cursor))
+        let page =
+            self.pages.keeping(Some(band)).next().filter(|_| !planted!("page_keeps_no_files"));
+        let firsts = self.kept(band).take(1).chain(page);
+        firsts.map(|first| first.at).fold(cursor, Offset::min)
     }
 
-    /// The message at this place was taken, and is gone.
+    /// The message at this place was taken, and is gone or in a closed [page](super::pages).
     pub(crate) fn is_finished(&self, place: Place) -> bool {
         self.was_taken(place) && !self.tracked.contains_key(&place)
     }
@@ -215,14 +220,15 @@ impl Queue {
             in_flight: self.index.in_flight,
             delayed: delayed.saturating_add(self.index.delayed.len() as u64),
             redelivered: self.index.redelivered,
-            dead: self.index.dead.len() as u64,
+            dead: self.dead_count(),
         }
     }
 
     /// Bytes of all messages that it holds, the dead ones too.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.bands().map(|(_, band)| band.fresh_bytes()).fold(self.index.bytes, u64::saturating_add)
+        let taken = self.index.bytes.saturating_add(self.pages.bytes);
+        self.bands().map(|(_, band)| band.fresh_bytes()).fold(taken, u64::saturating_add)
     }
 
     /// Bytes of those in flight or delayed.
@@ -231,10 +237,14 @@ impl Queue {
         self.index.held_bytes.saturating_add(self.waiting_bytes())
     }
 
+    pub(crate) fn dead_count(&self) -> u64 {
+        self.pages.count.saturating_add(self.index.dead.len() as u64)
+    }
+
     /// Bytes of the dead ones.
     #[must_use]
     pub const fn dead_bytes(&self) -> u64 {
-        self.index.dead_bytes
+        self.index.dead_bytes.saturating_add(self.pages.bytes)
     }
 
     /// How many a consumer has in flight: one of this name, or those without a name together.
@@ -265,7 +275,7 @@ impl Queue {
         firsts.collect()
     }
 
-    /// Dead messages in the order of their numbers, from the first above `after` on.
+    /// The dead messages that have entries, in the order of their numbers, from the first above `after` on.
     pub fn dead(&self, after: Option<Seq>) -> impl Iterator<Item = Dead> {
         let last = Place { band: Band::LAST, offset: Offset(u64::MAX) };
         let from = after.map_or(Bound::Unbounded, |seq| Bound::Excluded((seq, last)));

@@ -1,5 +1,6 @@
 //! Dead messages that leave: they are ready again, or gone.
 
+use super::pages::Summary;
 use super::queue::Queue;
 use super::tracked::{State, Tracked};
 use crate::api::{QueueId, Seq};
@@ -48,15 +49,29 @@ impl Queue {
         (events.collect(), items.len() as u64)
     }
 
+    /// How many dead messages it has above `max_dead`.
+    pub(crate) fn surplus_dead(&self) -> u64 {
+        let max = self.settings.max_dead;
+        if max == 0 { 0 } else { self.dead_count().saturating_sub(max) }
+    }
+
+    /// The closed page with the earliest death.
+    pub(crate) fn oldest_page(&self) -> Option<&Summary> {
+        self.pages.closed().min_by_key(|page| page.died_ms.start())
+    }
+
     /// The events that let dead messages go until there are as many as the queue may have, those first that died first; and how
-    /// many go. Nothing if there are not too many.
+    /// many go. It stops where a closed page has an earlier death.
     #[must_use]
     pub fn plan_trim(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
-        let over = match self.settings.max_dead {
-            0 => 0,
-            max => self.index.died.len().saturating_sub(usize::try_from(max).unwrap_or(usize::MAX)),
-        };
-        let oldest = self.index.died.iter().take(over).filter_map(|(_, place)| {
+        let over = usize::try_from(self.surplus_dead()).unwrap_or(usize::MAX);
+        if over == 0 {
+            return (Vec::new(), 0);
+        }
+        let until_ms = self.oldest_page().map_or(u64::MAX, |page| *page.died_ms.start());
+        let oldest =
+            self.index.died.iter().take(over).take_while(|(died_ms, _)| *died_ms <= until_ms);
+        let oldest = oldest.filter_map(|(_, place)| {
             let bytes = self.tracked.get(place)?.bytes;
             Some(DeliveredItem { id: self.last_delivery(*place)?, bytes })
         });

@@ -1,5 +1,6 @@
 //! Messages that were copied to the shard's side log, so that the files they stood in can go.
 
+use super::pages::Summary;
 use super::queue::Queue;
 use super::tracked::{State, Tracked};
 use crate::api::{Band, QueueId, Seq};
@@ -49,7 +50,7 @@ impl Relocated {
     }
 }
 
-/// A message that keeps a file.
+/// A message that keeps a file, or a page of dead messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
     /// Which, by its last delivery.
@@ -58,6 +59,8 @@ pub struct Kept {
     pub at: Offset,
     /// Its size.
     pub bytes: u32,
+    /// The page, if it is one.
+    pub(crate) page: Option<Offset>,
 }
 
 impl Queue {
@@ -86,7 +89,7 @@ impl Queue {
         let stay = tracked.filter(|(place, _)| !self.relocated.places.contains_key(place));
         stay.map(|(place, tracked)| {
             let id = DeliveryId { seq: tracked.seq, place: *place, attempt: tracked.attempts };
-            Kept { id, at: place.offset, bytes: tracked.bytes }
+            Kept { id, at: place.offset, bytes: tracked.bytes, page: None }
         })
     }
 
@@ -95,8 +98,20 @@ impl Queue {
         self.relocated.order.iter().filter_map(|(at, place)| {
             let tracked = self.tracked.get(place)?;
             let id = DeliveryId { seq: tracked.seq, place: *place, attempt: tracked.attempts };
-            Some(Kept { id, at: *at, bytes: tracked.bytes })
+            Some(Kept { id, at: *at, bytes: tracked.bytes, page: None })
         })
+    }
+
+    /// The first offset that it needs of the side log.
+    pub(crate) fn side_floor(&self) -> Option<Offset> {
+        let firsts = self.kept_relocated().take(1).chain(self.pages.keeping(None).take(1));
+        firsts.map(|first| first.at).min()
+    }
+
+    /// The last one.
+    pub(crate) fn side_last(&self) -> Option<Offset> {
+        let copy = self.relocated.order.last().map(|(at, _)| *at);
+        copy.max(self.pages.iter().last().map(Summary::at))
     }
 
     /// The events that say that messages were copied to the side log, one after the other from `first` on.

@@ -1,7 +1,7 @@
 //! A shard from its event log.
 
 use super::balance::{self, Reconciled};
-use super::{Frame, Shard, groups};
+use super::{Frame, Shard, groups, pages};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::wire::Reader;
 use crate::event::{BadEvent, Entry, Event};
@@ -39,6 +39,7 @@ struct Unfinished {
 enum Step {
     Event(Event),
     Groups(QueueId, groups::Change),
+    Pages(QueueId, pages::Change),
     Reconciled(QueueId, Reconciled),
 }
 
@@ -47,6 +48,7 @@ impl Step {
         match self {
             Self::Event(event) => shard.apply(event, frame),
             Self::Groups(queue, change) => shard.change_groups(*queue, change),
+            Self::Pages(queue, change) => shard.change_pages(*queue, change, frame),
             Self::Reconciled(queue, event) => {
                 if let Some(mut queue) = shard.queue_mut(*queue) {
                     queue.reconcile(event);
@@ -91,6 +93,11 @@ impl Replay {
                 if let Some(change) = groups::Change::decode(kind, rest) =>
             {
                 self.step(Step::Groups(queue, change));
+            }
+            Entry::Newer { kind, queue, ref rest }
+                if let Some(change) = pages::Change::decode(kind, rest) =>
+            {
+                self.step(Step::Pages(queue, change));
             }
             Entry::Newer { kind: balance::KIND, queue, ref rest }
                 if let Ok(event) = Reconciled::decode(Reader::new(rest)) =>

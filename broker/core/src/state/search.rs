@@ -53,6 +53,9 @@ impl Shard {
     ) -> (Vec<Part>, Offset) {
         let (band, mut parts) = (from.band, Vec::<Part>::new());
         let mut end = queue.band(band).map_or(Offset(0), |of| of.end).max(from.offset);
+        if matches!(state, None | Some(FoundState::Dead)) {
+            end = queue.pages.first_closed(from).map_or(end, |first| first.clamp(from.offset, end));
+        }
         let may_be_delayed = state == Some(FoundState::Delayed) && band.turn() == Turn::Due;
         if matches!(state, None | Some(FoundState::Ready)) || may_be_delayed {
             end = end.min(fresh_end);
@@ -109,6 +112,14 @@ impl Shard {
 }
 
 impl Queue {
+    /// Where a search goes on. None behind the last lane.
+    pub(crate) fn search_from(&self, from: Place) -> Option<Place> {
+        let start = |band: Band| if band == from.band { from.offset } else { Offset(0) };
+        let mut lanes = self.bands.range(from.band..);
+        let (&band, _) = lanes.find(|(band, lane)| start(**band) < lane.end())?;
+        Some(Place { band, offset: start(band) })
+    }
+
     /// Of a message that has an entry.
     pub(crate) fn seq_and_state(&self, place: Place) -> Option<(Seq, FoundState)> {
         self.tracked.get(&place).map(|of| (of.seq, of.found_state()))

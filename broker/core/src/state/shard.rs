@@ -226,10 +226,17 @@ impl Shard {
             }
             buried = std::mem::take(&mut queue.buried);
         }
+        self.keep_error(event);
+        self.note_gone(id, (finished, buried), frame);
+    }
+
+    /// These messages have lost their entries: those that were delivered, and those that were dead.
+    #[inline]
+    pub(super) fn note_gone(&mut self, id: QueueId, gone: (Vec<Seq>, Vec<Seq>), frame: &Frame) {
+        let (finished, buried) = gone;
         for seq in buried {
             self.buried.add(frame.now_ms, id, seq);
         }
-        self.keep_error(event);
         self.remember(finished.into_iter().map(|seq| (id, seq)));
     }
 

@@ -11,6 +11,8 @@ const MORE: u64 = 9;
 const DELAY: u64 = 18;
 /// A queue's balance.
 const BALANCE: u64 = 24;
+/// The summary of a page of dead messages.
+const PAGE: u64 = 56;
 /// A throttle's bucket, or a hold on one.
 const BUCKET: u64 = 44;
 /// About what a record adds to the bytes of its message.
@@ -21,10 +23,12 @@ const FEW: u64 = 1_000;
 pub(super) const RETRIES_RESERVED: u64 = 100_000;
 /// And for so many more buckets of each of its throttles. Beyond them, snapshots on a full disk merge buckets.
 const BUCKETS_RESERVED: u64 = 100_000;
+/// And for so many dead messages of a queue without `max_dead`. Pages have the others.
+const DEAD_RESERVED: u64 = 10_000;
 
 /// The most messages that are dead or in flight.
 fn larger_entries(settings: &QueueSettings) -> u64 {
-    let dead = if settings.max_dead == 0 { u64::MAX } else { settings.max_dead };
+    let dead = if settings.max_dead == 0 { DEAD_RESERVED } else { settings.max_dead };
     dead.min(u32::MAX.into()) + u64::from(settings.max_in_flight)
 }
 
@@ -50,6 +54,7 @@ impl Queue {
         let now = QUEUE * (1 + self.bands.len() as u64)
             + BALANCE * u64::from(!self.bands.is_empty())
             + ENTRY * entries
+            + PAGE * self.pages.len() as u64
             + self.groups.as_ref().map_or(0, |of| of.snapshot_bytes())
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
@@ -84,7 +89,9 @@ impl Shard {
     pub fn needed_bytes(&self) -> u64 {
         let records = self.queues.values().map(|queue| {
             let fresh = queue.bands.values().map(super::BandState::fresh);
-            let count = fresh.fold(queue.tracked.len() as u64, u64::saturating_add);
+            let count = fresh
+                .chain([queue.pages.count])
+                .fold(queue.tracked.len() as u64, u64::saturating_add);
             queue.bytes().saturating_add(RECORD.saturating_mul(count))
         });
         records.fold(self.snapshot_size().0, u64::saturating_add)

@@ -5,7 +5,7 @@ use super::offsets::Bits;
 use super::queue::{BandState, Finished, How, Queue};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
-use super::{Frame, Shard, balance, groups, retention};
+use super::{Frame, Shard, balance, groups, pages, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::bounds;
 use crate::event::codec::{self, band, reason, reason_code};
@@ -143,7 +143,8 @@ impl Shard {
                 }
             }
             let mut before = (0, 0);
-            for (place, tracked) in &queue.tracked {
+            let is_own = |place: &Place| queue.pages.page_of(*place).is_none();
+            for (place, tracked) in queue.tracked.iter().filter(|(place, _)| is_own(place)) {
                 to.item.push(LIVE);
                 let left = &mut texts[usize::from(matches!(tracked.state, State::Dead(_)))];
                 let error =
@@ -157,13 +158,14 @@ impl Shard {
                 }
                 before = (place.offset.0, tracked.seq.0);
             }
-            for (place, at) in queue.relocated.iter() {
+            for (place, at) in queue.relocated.iter().filter(|(place, _)| is_own(place)) {
                 to.item.push(RELOCATED);
                 to.item.push(place.band.get());
                 wire::put_number(&mut to.item, place.offset.0);
                 wire::put_number(&mut to.item, at.0);
                 to.end_item();
             }
+            queue.pages.iter().for_each(|page| to.put_more(pages::KIND, *id, page.encode()));
             if let Some(Transfer { to: other, ends, items }) = &queue.transfer {
                 to.item.push(TRANSFER);
                 codec::put_transfer(&mut to.item, *other, ends, items);
@@ -399,6 +401,10 @@ impl<'a> Load<'a> {
                     if kind == balance::KIND {
                         self.queue(&from)?.restore_ledger(body)?;
                         (self.has_ledger, shard.stores_balances) = (true, true);
+                        continue;
+                    }
+                    if kind == pages::KIND {
+                        self.queue(&from)?.pages.insert(pages::Summary::decode(body)?);
                         continue;
                     }
                     if kind == retention::KIND {

@@ -2,7 +2,7 @@
 
 use super::offsets::{Bits, Offsets};
 use super::tracked::{State, Tracked};
-use super::{Queue, Shard};
+use super::{Queue, Shard, pages};
 use crate::api::{Band, LEASE_MAX, QueueId, RETRY_DELAY_MAX, Seq};
 use crate::backup::{Dead, Progress};
 use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp, unpack_delay};
@@ -20,7 +20,7 @@ pub(crate) struct Unfinished {
 }
 
 /// A message that has an entry.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub(crate) seq: Seq,
     pub(crate) bytes: u32,
@@ -84,11 +84,8 @@ impl<'de> Deserialize<'de> for Unfinished {
 
 impl Shard {
     pub(crate) fn unfinished(&self, queue: &Queue) -> Unfinished {
-        let known = |(place, of): (&Place, &Tracked)| {
-            let (relocated, progress) = (queue.relocated_at(*place), self.progress(of));
-            let (seq, bytes, is_redriven) = (of.seq, of.bytes, of.redriven);
-            let is_ready = of.state == State::Untouched || of.state.in_flight();
-            (*place, Known { seq, bytes, relocated, is_redriven, is_ready, progress })
+        let known = |(place, entry): (&Place, &Tracked)| {
+            (*place, Known::new(entry, queue.relocated_at(*place), self.errors.get(entry.error)))
         };
         // No ack can come after a restore, so a cancelled message is finished.
         let entries = queue.tracked.iter().filter(|(place, _)| !queue.is_cancelled(**place));
@@ -102,8 +99,23 @@ impl Shard {
             known: entries.map(known).collect_tree(),
         }
     }
+}
 
-    fn progress(&self, of: &Tracked) -> Progress {
+impl From<&pages::Row> for Known {
+    fn from(row: &pages::Row) -> Self {
+        Self::new(&row.entry, row.relocated, row.error.as_deref())
+    }
+}
+
+impl Known {
+    fn new(entry: &Tracked, relocated: Option<Offset>, error: Option<&str>) -> Self {
+        let (seq, bytes, is_redriven) = (entry.seq, entry.bytes, entry.redriven);
+        let is_ready = entry.state == State::Untouched || entry.state.in_flight();
+        let progress = Self::progress(entry, error);
+        Self { seq, bytes, relocated, is_redriven, is_ready, progress }
+    }
+
+    fn progress(of: &Tracked, error: Option<&str>) -> Progress {
         let dead = match of.state {
             State::Dead(reason) => Some(Dead { reason, at_ms: of.at_ms }),
             _ => None,
@@ -114,7 +126,7 @@ impl Shard {
         if attempts == 0 && !is_postponed {
             return Progress { dead, ..Progress::default() };
         }
-        let error = self.errors.get(of.error).map(Into::into);
+        let error = error.map(Into::into);
         let retry_at_ms =
             (of.state == State::Delayed).then(|| of.at_ms + unpack_delay(of.lease_ms));
         Progress { attempts, first_delivered_ms: of.first(), error, retry_at_ms, dead }

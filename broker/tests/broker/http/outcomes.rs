@@ -50,8 +50,7 @@ async fn a_publisher_waits_for_its_result_which_outlasts_a_restart_and_not_its_q
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_result_that_is_said_to_be_kept_survives_a_power_cut() {
-    let mut scene =
-        Scene::with(json!({ "result_retention_ms": 60_000 }), |_| ()).await;
+    let mut scene = Scene::with(json!({ "result_retention_ms": 60_000 }), |_| ()).await;
     for id in 1..=3 {
         let served = Served::over(scene.broker.clone(), tempfile::tempdir().unwrap(), |_| {});
         served.publish("jobs", "x").await;

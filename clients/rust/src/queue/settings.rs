@@ -117,7 +117,7 @@ impl Default for QueueSettings {
             dead_letter_queue: None,
             dead_letter_expired: false,
             delivery: DeliveryMode::Committed,
-            max_dead: 10_000,
+            max_dead: 0,
             on_enqueue: None,
             fairness_weights: BTreeMap::new(),
             ordering_key: Vec::new(),

@@ -74,6 +74,7 @@ const SECOND_ROUTES: &[Corrected] = &[
 /// What the newest release had, and each earlier one that knew the field.
 pub(crate) const NEWEST_ROUTES: &[Corrected] = &[
     ("PUT /api/v1/queue/{queue}: body.retry_delay_ms: the default was 0", BACK_OFF),
+    ("PUT /api/v1/queue/{queue}: body.max_dead: the default was 10000", KEEPS_DEAD),
     ("PUT /api/v1/queue/{queue}: body.webhook.per_second: the default was 100", BURSTS),
     ("PATCH /api/v1/queue/{queue}: body.webhook.per_second: the default was 100", BURSTS),
     ("GET /api/v1/queue/{queue}: 200: \"depth\" may be missing now", UNKNOWN),
@@ -83,6 +84,7 @@ pub(crate) const NEWEST_ROUTES: &[Corrected] = &[
 ];
 
 const BACK_OFF: &str = "the shortest outage used all attempts; 0 can still be set";
+const KEEPS_DEAD: &str = "it deleted jobs that never succeeded; 10,000 can still be set";
 const BURSTS: &str = "it refused webhooks that their sender never repeats; 100 can still be set";
 const OMITTED: &str =
     "it was always left out when empty or false; only the document said otherwise";

@@ -71,7 +71,13 @@ fn shown(broker: &Served, stored: &Value) {
             broker.json("GET", &format!("{}/dead?limit=100", queue(name)), "")["dead"].take();
         // Which messages a look shows is free; they are compared when they are delivered.
         now["peek"] = then["peek"].clone();
-        holds(name, &now, then);
+        // A queue that had the earlier default of `max_dead` is declared once more, with the new one.
+        let mut then = then.clone();
+        if then["settings"]["max_dead"] == 10_000 && then["settings"]["max_attempts"] != 0 {
+            then["settings"]["max_dead"] = 0.into();
+            then["revision"] = (then["revision"].as_u64().unwrap() + 1).into();
+        }
+        holds(name, &now, &then);
     }
     let audit = broker.json("GET", "/api/v1/audit", "");
     let entries = audit["entries"].as_array().unwrap();

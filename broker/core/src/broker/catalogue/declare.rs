@@ -124,13 +124,17 @@ impl Store {
             }
         };
         let Some(mut record) = record else { return Ok(declared) };
+        let can_store = async || match self.cluster() {
+            Some(cluster) => cluster.check_upgraded(Feature::FirstIds, "").await.is_ok(),
+            None => true,
+        };
+        // An earlier version would leave it out of its compactions, which must agree with the records.
+        if settings.has_earlier_max_dead() && can_store().await {
+            record = record.stating_max_dead(&settings);
+        }
         if declared == Declared::Created && catalogue.may_have_deleted(&name) {
-            let can_store = match self.cluster() {
-                Some(cluster) => cluster.check_upgraded(Feature::FirstIds, "").await.is_ok(),
-                None => true,
-            };
             // No queue takes a million messages a second, so its ids stay below the microseconds of the clock.
-            record.set_first_id(can_store.then(|| now.saturating_mul(1_000)));
+            record.set_first_id(can_store().await.then(|| now.saturating_mul(1_000)));
         }
         if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
             let why =

@@ -4,6 +4,7 @@ mod declare;
 mod follow;
 mod journal;
 mod keeper;
+mod migrate;
 mod routing;
 mod stuck;
 mod tokens;
@@ -11,6 +12,7 @@ mod tokens;
 pub(super) use declare::Declarer;
 pub(super) use journal::{Agreed, Unchanged, WAIT, again, load, no_majority};
 pub(super) use keeper::Keeper;
+pub(super) use migrate::migrate;
 pub(crate) use routing::RoutingError;
 
 use super::owners::Owners;

@@ -218,11 +218,13 @@ impl Cluster {
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
         let (cluster, registry) = (Arc::clone(self), Arc::clone(&inner.registry));
+        let store = Arc::downgrade(&inner.catalogue);
         self.need(inner, async move {
             cluster.wait_for(Feature::LargeMessages).await;
             registry.set_older_nodes(false);
             cluster.wait_for(Feature::Balances).await;
             registry.awaits_format_4.store(false, std::sync::atomic::Ordering::Relaxed);
+            super::catalogue::migrate(store).await;
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {

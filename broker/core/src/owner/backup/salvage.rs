@@ -51,7 +51,7 @@ pub(crate) fn mend_events(copy: &SalvagedCopy, shard: u8) -> Result<bool, String
 pub(crate) fn pad_logs(copy: &SalvagedCopy, shard: u8, loaded: &LoadedShard) -> Result<(), String> {
     for (id, queue) in loaded.state().queues() {
         let bands = queue.bands().map(|(band, _)| (logs::queue(id, band), queue.taken_to(band)));
-        let side = queue.kept_relocated().last().map(|last| (logs::side(shard), last.at.plus(1)));
+        let side = queue.side_last().map(|last| (logs::side(shard), last.plus(1)));
         for (name, end) in bands.chain(side) {
             let lost = open(copy, &name).map_or(0, |log| log.durable().0)..end.0;
             copy.put(&name, false, &Vec::from_iter(lost.map(|_| Vec::new())))?;
@@ -104,6 +104,16 @@ pub(crate) fn lost(meta: &QueueEntry, why: String) -> (QueueId, Saved) {
     };
     let ((unfinished, at_ms, schedules, bands, side_floor, results), damage) =
         (Default::default(), Some(why));
-    let cut = Cut { record, unfinished, at_ms, schedules, bands, side_floor, results, damage };
+    let cut = Cut {
+        record,
+        unfinished,
+        pages: Vec::new(),
+        at_ms,
+        schedules,
+        bands,
+        side_floor,
+        results,
+        damage,
+    };
     (meta.id, Saved { cut: Arc::new(cut), logs: None })
 }

@@ -14,7 +14,11 @@ use crate::state::{self, Known, Queue};
 use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::{ReadError, Stopped};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// So many further pages of dead messages are read with those that are needed now.
+const PAGES_AHEAD: usize = 8;
 
 /// Its bands have no ends yet.
 pub(super) fn begin_cut(
@@ -36,10 +40,11 @@ pub(super) fn begin_cut(
     };
     Cut {
         unfinished: shard.unfinished(state),
+        pages: state.pages().closed().cloned().collect(),
         at_ms: now.wall_ms,
         schedules: Vec::new(),
         bands: Band::all().map(|band| (band, state.floor(band).0..u64::MAX)).collect(),
-        side_floor: state.kept_relocated().next().map_or(u64::MAX, |first| first.at.0),
+        side_floor: state.side_floor().map_or(u64::MAX, |first| first.0),
         results: results.into_iter().map(|of| (of.saved(&record.name), of.result)).collect(),
         record,
         damage: None,
@@ -120,11 +125,17 @@ struct Output<'a> {
     cut: &'a Cut,
     bytes: &'a mut Vec<u8>,
     at: &'a mut Bookmark,
+    /// Where pages have messages: all that is known of the part that is being read.
+    with_pages: BTreeMap<Place, Known>,
 }
 
 impl Output<'_> {
+    fn known(&self) -> &BTreeMap<Place, Known> {
+        if self.with_pages.is_empty() { &self.cut.unfinished.known } else { &self.with_pages }
+    }
+
     fn put(&mut self, place: Place, mut stored: StoredMessage, payload: &[u8]) {
-        let known = self.cut.unfinished.known.get(&place);
+        let known = self.known().get(&place);
         stored.content.ttl_ms.take_if(|_| known.is_some_and(|of| of.is_redriven));
         // One that was run before its time must not wait again.
         if known.is_some_and(|of| of.is_ready && of.progress.attempts == 0) {
@@ -139,7 +150,7 @@ impl Output<'_> {
 
     fn note_lost(&mut self, place: Place, seq: Seq) {
         // Else its loss is known, and was reported as its death.
-        let dead = self.cut.unfinished.known.get(&place).and_then(|of| of.progress.dead);
+        let dead = self.known().get(&place).and_then(|of| of.progress.dead);
         if dead.is_none_or(|dead| dead.reason != DeadReason::Unreadable) {
             self.note(format_args!("message {seq} cannot be read"));
         }
@@ -171,10 +182,46 @@ impl Logs {
         }
     }
 
+    /// Reads the pages that have the next messages of a lane. Says up to where no other page has any.
+    fn read_pages(&self, band: Band, out: &mut Output<'_>) -> Result<u64, ReadError> {
+        let (cut, from) = (out.cut, Place { band, offset: Offset(out.at.position) });
+        let pages = cut.pages.iter().filter_map(|page| Some((page.from(from)?, page.at())));
+        let mut pages = Vec::from_iter(pages);
+        pages.sort_unstable_by_key(|(offsets, _)| *offsets.start());
+        let begun = pages.partition_point(|(offsets, _)| *offsets.start() <= from.offset.0);
+        let count = if begun == 0 { 0 } else { pages.len().min(begun + PAGES_AHEAD) };
+        let (read, later) = pages.split_at(count);
+        let last = read.iter().map(|(offsets, _)| offsets.end().saturating_add(1)).max();
+        let next = later.first().map(|(offsets, _)| *offsets.start());
+        let end = last.into_iter().chain(next).min().unwrap_or(u64::MAX);
+        out.with_pages.clear();
+        for (_, at) in read {
+            match self.sources.read_page(*at)? {
+                Some(rows) => out.with_pages.extend(rows.iter().map(|row| (row.place, row.into()))),
+                None => out.note("a list of dead messages is damaged"),
+            }
+        }
+        if !out.with_pages.is_empty() {
+            let others = cut.unfinished.known.range(from..Place { band, offset: Offset(end) });
+            out.with_pages.extend(others.map(|(place, known)| (*place, known.clone())));
+        }
+        Ok(end)
+    }
+
+    /// The next messages of a lane.
+    fn read_lane(&self, band: Band, end: u64, out: &mut Output<'_>) -> Result<(), ReadError> {
+        let (cursor, to) = (out.cut.unfinished.cursor(band).0, self.read_pages(band, out));
+        let to = to.inspect_err(|_| out.at.position = end)?;
+        match out.at.position < cursor {
+            true => self.read_known(Place { band, offset: Offset(cursor.min(to)) }, out),
+            false => self.read_log(Place { band, offset: Offset(end.min(to)) }, out),
+        }
+    }
+
     /// The next messages before the cursor, each from where it is.
     fn read_known(&self, cursor: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
-        let (cut, offset, mut bytes) = (out.cut, Offset(out.at.position), 0);
-        let known = cut.unfinished.known.range(Place { offset, ..cursor }..cursor);
+        let (offset, mut bytes) = (Offset(out.at.position), 0);
+        let known = out.known().range(Place { offset, ..cursor }..cursor);
         let known = known.take_while(|(_, of)| {
             let fits = bytes < bounds::backup_bytes();
             bytes += of.bytes as usize + 100;
@@ -206,7 +253,9 @@ impl Logs {
         while reader.position() < end.offset && out.bytes.len() < bounds::backup_bytes() {
             let read = reader.next_with(|offset, millis, record| {
                 let place = Place { offset, ..end };
-                if place < end && !cut.unfinished.is_finished(place) {
+                let is_left =
+                    !cut.unfinished.is_finished(place) || out.with_pages.contains_key(&place);
+                if place < end && is_left {
                     match message::decode(record.headers, Bytes::new(), millis) {
                         Ok((_, stored)) => match Reference::of(record.headers, record.payload) {
                             Some(parts) => self.put_large(place, stored, &parts, out),
@@ -233,17 +282,13 @@ impl Logs {
 
 impl Records for Logs {
     fn read(&self, cut: &Cut, at: &mut Bookmark, bytes: &mut Vec<u8>) -> Result<(), Fault> {
-        let mut out = Output { cut, bytes, at };
+        let mut out = Output { cut, bytes, at, with_pages: BTreeMap::new() };
         while out.bytes.len() < bounds::backup_bytes() && !out.at.is_at_end {
             if let Some(schedule) = cut.schedules.get(out.at.schedules) {
                 backup::put(out.bytes, schedule, &[]);
                 out.at.schedules += 1;
             } else if let Some((band, range)) = cut.bands.get(out.at.bands).cloned() {
-                let cursor = cut.unfinished.cursor(band);
-                let read = match out.at.position < cursor.0 {
-                    true => self.read_known(Place { band, offset: cursor }, &mut out),
-                    false => self.read_log(Place { band, offset: Offset(range.end) }, &mut out),
-                };
+                let read = self.read_lane(band, range.end, &mut out);
                 if out.at.position >= range.end {
                     (out.at.bands, out.at.position) = (out.at.bands + 1, 0);
                 }

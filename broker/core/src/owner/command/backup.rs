@@ -6,6 +6,7 @@ use crate::backup::{self, Count, Progress, Record};
 use crate::logs::Store;
 use crate::outcome::Entry;
 use crate::state::Unfinished;
+use crate::state::pages::Summary;
 use plimsoll::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,6 +80,9 @@ impl Pin {
 pub(crate) struct Cut {
     pub(crate) record: backup::Queue,
     pub(in crate::owner) unfinished: Unfinished,
+    /// Its older dead messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::owner) pages: Vec<Summary>,
     /// When it was pinned, Unix milliseconds.
     pub(in crate::owner) at_ms: u64,
     pub(in crate::owner) schedules: Vec<Record>,
@@ -102,6 +106,7 @@ impl Cut {
     pub(crate) fn is_empty(&self) -> bool {
         self.bands.iter().all(|(_, range)| range.is_empty())
             && self.unfinished.known.is_empty()
+            && self.pages.is_empty()
             && self.schedules.is_empty()
             && self.results.is_empty()
     }

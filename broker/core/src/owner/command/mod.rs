@@ -146,6 +146,14 @@ impl Command {
         }
     }
 
+    /// The queue, if this may look at dead messages one by one.
+    pub(super) const fn may_need_pages(&self) -> Option<QueueId> {
+        match self {
+            Self::Publish(..) | Self::Receive(..) | Self::Settle(..) => None,
+            _ => self.works_on(),
+        }
+    }
+
     /// Answers that it was not done.
     pub(crate) fn refuse(self, fault: &Fault) {
         match self {

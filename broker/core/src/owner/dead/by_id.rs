@@ -7,7 +7,7 @@ use super::{Done, Sink};
 use crate::api::{Band, Cancelled, Fault, MessageState, MessageView, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::message;
-use crate::owner::command::{Deed, ReplyTo};
+use crate::owner::command::{Command, Deed, ReplyTo};
 use crate::owner::deliver::{self, Deliveries, FollowUp};
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{
@@ -29,6 +29,21 @@ pub(crate) struct Sought {
     /// Where it was to be, if that was known.
     at: Option<Wanted>,
     found: Result<Option<Loaded>, String>,
+}
+
+impl Sought {
+    /// Its entry has gone during the read, and a closed page may have it.
+    pub(super) fn was_paged_out(&self, shard: &Shard<impl Sink>) -> bool {
+        let state = shard.state.queue(self.queue).filter(|_| self.at.is_some());
+        state.is_some_and(|state| {
+            state.find(self.seq).is_none()
+                && state.pages().closed().any(|page| page.seqs.contains(&self.seq.0))
+        })
+    }
+
+    pub(super) fn again(self) -> Command {
+        Command::One(self.queue, self.seq, self.deed)
+    }
 }
 
 /// The never delivered messages of a queue: of each band where the first is, and the end.

@@ -5,7 +5,7 @@ use crate::api::{
     DeadMessage, DeadMessages, DeadPage, Fault, Purged, QueueId, RECEIVE_BYTES_MAX, Redriven, Seq,
 };
 use crate::audit::{Action, counted};
-use crate::owner::command::{ReplyTo, stopping};
+use crate::owner::command::{Command, ReplyTo, stopping};
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::{self, Publishes};
 use crate::owner::shard::{Amount, Loaded, Mode, ReadDone, Shard, read_places, wanted};
@@ -75,7 +75,7 @@ pub(crate) fn redrive(
         Ok(false) => {
             return shard.spawn(async move {
                 tokio::time::sleep(KEYS_AWAITED).await;
-                Done::Redrive(queue, ids, answer)
+                Done::Again(Box::new(Command::Redrive(queue, ids, answer)))
             });
         }
         Err(fault) => return drop(answer.send(Err(fault))),
@@ -134,12 +134,14 @@ pub(crate) fn purge_dead(
     cause: Cause,
     answer: ReplyTo<Purged>,
 ) {
+    let in_pages = shard.delete_pages(queue, cause, |_| ids.is_none());
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
         let _ = answer.send(Err(shard.no_queue(queue)));
         return;
     };
     let in_flight = state.counts().in_flight;
     let (mut events, purged) = state.plan_purge_dead_among(queue, ids, cause, shard.time.wall_ms());
+    let purged = purged + in_pages;
     let (audited, announced) = (shard.audited(queue), shard.announcing_purge(queue));
     let then = move |durable: Result<(), Fault>| {
         if cause == Cause::Purged && durable.is_ok() {
@@ -164,12 +166,17 @@ pub(crate) fn trim_dead(shard: &mut Shard<impl Sink>) {
     if shard.mode != Mode::Running {
         return;
     }
-    let at_ms = shard.time.wall_ms();
-    let trims = shard.touched.iter().filter_map(|queue| {
-        let (events, count) = shard.state.queue(*queue)?.plan_trim(*queue, at_ms);
-        (count > 0).then_some((*queue, events, count))
-    });
-    for (queue, events, count) in trims.collect::<Vec<_>>() {
+    let is_over =
+        |queue: &QueueId| shard.state.queue(*queue).is_some_and(|of| of.surplus_dead() > 0);
+    for queue in Vec::from_iter(shard.touched.iter().copied().filter(is_over)) {
+        let Some(state) = shard.state.queue(queue) else { continue };
+        let (events, count) = state.plan_trim(queue, shard.time.wall_ms());
+        if let Some(page) = state.oldest_page().filter(|_| count < state.surplus_dead()) {
+            shard.want_page((queue, page.at()), Duration::ZERO);
+        }
+        if count == 0 {
+            continue;
+        }
         shard.count(queue, |totals| totals.dead_trimmed += count);
         if let Some(runtime) = shard.queues.get(&queue) {
             let (name, max) = (runtime.meta.name.as_str(), runtime.meta.settings.max_dead);

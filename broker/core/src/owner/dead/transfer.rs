@@ -13,7 +13,7 @@ use crate::owner::load::LoadedShard;
 use crate::owner::shard::{
     Completer, LaneLog, ReadDone, Shard, Sources, Wanted, read_places, wanted,
 };
-use crate::state::Transfer;
+use crate::state::{Dead, Queue, Transfer};
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::collections::HashSet;
@@ -96,6 +96,15 @@ impl DeadLetters {
         None
     }
 
+    pub(super) fn movable(
+        &self,
+        queue: QueueId,
+        state: &Queue,
+    ) -> impl Iterator<Item = (DeliveryId, Dead)> {
+        let stays = self.unmovable.get(&queue);
+        state.movable().filter(move |(id, _)| stays.is_none_or(|of| !of.contains(&id.seq)))
+    }
+
     fn take_dead(&self, shard: &mut Shard<impl Sink>, queue: QueueId, answer: ReplyTo<Taken>) {
         let (Some(state), Some(runtime), Some(sources)) =
             (shard.state.queue(queue), shard.queues.get(&queue), shard.sources(queue))
@@ -107,10 +116,8 @@ impl DeadLetters {
             let _ = answer.send(Ok(Taken::Open(transfer.clone())));
             return;
         }
-        let stays = self.unmovable.get(&queue);
-        let movable =
-            state.movable().filter(|(id, _)| stays.is_none_or(|of| !of.contains(&id.seq)));
-        let dead: Vec<_> = movable
+        let dead: Vec<_> = self
+            .movable(queue, state)
             .take(bounds::transfer_messages())
             .map(|(id, dead)| {
                 let letter = DeadLetter {

@@ -140,11 +140,7 @@ impl Deliveries {
     }
 
     /// Until when a lease that has run out goes on all the same.
-    fn grace<D: Sink>(
-        &self,
-        shard: &Shard<D>,
-        now: u64,
-    ) -> impl Later + use<D> {
+    fn grace<D: Sink>(&self, shard: &Shard<D>, now: u64) -> impl Later + use<D> {
         let (shared, is_in_cluster) = (Arc::clone(&shard.shared), shard.store.lead().is_some());
         let resumed_ms = if self.has_stalled(now) { now } else { self.resumed_ms };
         // A node that is away may know that a last attempt has reached nobody.

@@ -10,6 +10,7 @@ use crate::owner::shard::{
     Excerpts, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places, wanted,
 };
 use crate::state::balance::Cause;
+use crate::state::pages::Summary;
 use plimsoll::Offset;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -103,6 +104,8 @@ impl Deliveries {
 
     fn remove_old_entries(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId, cutoff_ms: u64) {
         let wall_ms = shard.time.wall_ms();
+        let in_pages =
+            shard.delete_pages(queue, Cause::Expired, |page| *page.died_ms.end() <= cutoff_ms);
         let Some(mut state) = shard.state.queue_mut(queue) else { return };
         self.round.has_news |= state.see_ready(wall_ms);
         let dead =
@@ -110,11 +113,18 @@ impl Deliveries {
         let (events, dead) =
             state.plan_purge_dead_among(queue, Some(&dead), Cause::Expired, wall_ms);
         let ready = state.unchanged_since(cutoff_ms);
+        let partly = state.pages().closed().filter(|page| *page.died_ms.start() <= cutoff_ms);
+        let partly = Vec::from_iter(partly.map(Summary::at).take(bounds::open_pages()));
         drop(state);
         for event in events {
             shard.event(event, None);
         }
-        self.remove_old(shard, queue, &ready, dead);
+        // The next round finds their entries.
+        let next_ms = self.round.next_ms.saturating_sub(shard.time.boot_ms());
+        for at in partly {
+            shard.want_page((queue, at), Duration::from_millis(2 * next_ms + 1_000));
+        }
+        self.remove_old(shard, queue, &ready, dead + in_pages);
     }
 
     /// Removes ready messages, and reports them together with the `dead` ones that have gone.

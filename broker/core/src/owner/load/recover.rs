@@ -361,7 +361,7 @@ fn missing(
 
 /// Whether messages of a queue are in files of the side log that are not there.
 fn lost_relocated(state: &state::Shard, id: QueueId, side: &Log) -> Option<String> {
-    let (last, end) = (state.queue(id)?.kept_relocated().last()?.at, side.durable());
+    let (last, end) = (state.queue(id)?.side_last()?, side.durable());
     let why = || {
         let log = side.name();
         format!(

@@ -10,6 +10,7 @@ use crate::logs::Log;
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{self, Deliveries};
 use crate::owner::publish::no_memory;
+use crate::owner::publish::too_many_dead;
 use crate::owner::publish::{Publishes, Stop};
 use crate::owner::shard::Shard;
 use crate::state::memory::ENTRY;
@@ -150,6 +151,7 @@ fn explained(
     if shard.room_for_state(queue, ENTRY, false) < ENTRY {
         explained.publish.push(Waits::new("memory", no_memory(shard, queue)));
     }
+    explained.publish.extend(too_many_dead(shard, queue).map(|why| Waits::new("disk", why)));
     explained.publish.extend(shard.refused_schedules.get(&queue).cloned());
     let ask =
         Receive { max: 1, wait: Duration::ZERO, lease: None, consumer: None, concurrency: None };

@@ -23,7 +23,7 @@ impl Observer {
                 (shard.state.queue(queue), shard.queues.get(&queue))
             {
                 let second = *second.get_or_insert_with(|| shard.time.elapsed().as_secs());
-                shard.shared.registry.report(queue, state, runtime, second);
+                shard.shared.registry.report(queue, state, runtime, (second, &shard.time));
             }
             publishes.report_eased(shard, queue);
             shard.dirty.insert(queue);

@@ -33,20 +33,19 @@ pub(crate) fn window(
     };
     // Nothing found must mean nothing there.
     runtime.unknown().map_or(Ok(()), Err)?;
-    let start = |band: Band| if band == from.band { from.offset } else { Offset(0) };
-    let left = state.bands().filter(|(band, of)| *band >= from.band && start(*band) < of.end());
-    let Some((band, lane)) = left.last() else { return Ok(None) };
+    let Some(from @ Place { band, .. }) = state.search_from(from) else { return Ok(None) };
+    let lane = state.band(band).copied().unwrap_or_default();
     let files = match sources.log(band) {
         Some(log) => log.own.segments(),
         None if !runtime.lanes.contains_key(&band) => Vec::new(),
         None => return Err(Fault::Unavailable("a log of the queue is not open".into())),
     };
     // A window ends with its file, so that the next one can be read beside it without a search for its start.
-    let first = start(band).max(lane.cursor());
+    let first = from.offset.max(lane.cursor());
     let average = lane.fresh_bytes() / lane.fresh().max(1);
     let most = first.plus((WINDOW_BYTES * 3 / 4 / average.max(1)).clamp(1, WINDOW_MESSAGES));
     let next_file = files.iter().map(|file| file.base).find(|base| *base > first);
-    let range = (Place { band, offset: start(band) }, next_file.map_or(most, |at| at.min(most)));
+    let range = (from, next_file.map_or(most, |at| at.min(most)));
     let now = shard.time.stamp();
     let (parts, offset) = shard.state.search_parts(state, range, wanted, &now.into());
     let messages = parts.iter().map(|part| part.offsets.end.0 - part.offsets.start.0).sum();

@@ -228,6 +228,9 @@ impl Publishes {
             if let Err(fault) = super::memory::admit(shard, &job, &mut picks) {
                 return job.refuse(&fault);
             }
+            if let Err(fault) = super::dead::admit(shard, &job) {
+                return job.refuse(&fault);
+            }
             let uses_job_room =
                 job.is_follow_up && follow_ups::choose_class(shard, &mut job, &mut picks);
             let lanes = match admitted(shard, &mut job, &mut picks) {

@@ -4,6 +4,7 @@
 
 mod admit;
 mod capacity;
+mod dead;
 mod follow_ups;
 mod groups;
 mod idempotency;
@@ -23,6 +24,7 @@ mod write_path;
 
 pub(super) use admit::full_fault;
 pub(super) use capacity::Stop;
+pub(super) use dead::too_many_dead;
 pub(super) use idempotency::knows_keys;
 pub(super) use memory::no_memory;
 

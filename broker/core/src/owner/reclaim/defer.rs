@@ -22,7 +22,7 @@ pub(crate) struct ToDefer {
     error: Option<String>,
 }
 
-/// What keeps a band's files, the oldest first: entries, and messages that wait and have none, of whose size and number nothing
+/// What keeps a band's files, the oldest first: entries, closed pages, and messages that wait and have none, of whose size and number nothing
 /// is known but the average.
 pub(super) fn keeping(state: &Queue, band: Band) -> impl Iterator<Item = Kept> {
     let size = state.band(band).map_or(0, |of| of.fresh_bytes() / of.fresh().max(1));
@@ -31,13 +31,22 @@ pub(super) fn keeping(state: &Queue, band: Band) -> impl Iterator<Item = Kept> {
     let most = if state.is_in_order(band) { 0 } else { usize::MAX };
     let waiting = state.untaken(band).take(most).map(move |at| {
         let id = DeliveryId { seq: Seq(0), place: Place { band, offset: at }, attempt: 0 };
-        Kept { id, at, bytes }
+        Kept { id, at, bytes, page: None }
     });
-    let (mut entries, mut waiting) = (state.kept(band).peekable(), waiting.peekable());
-    std::iter::from_fn(move || match (entries.peek(), waiting.peek()) {
-        (Some(entry), Some(other)) if entry.at < other.at => entries.next(),
-        (_, Some(_)) => waiting.next(),
-        (_, None) => entries.next(),
+    let pages = state.pages().keeping(Some(band));
+    let closed = pages.filter(|one| one.page.is_some_and(|at| !state.pages().is_open(at)));
+    merged(merged(state.kept(band), closed), waiting)
+}
+
+fn merged(
+    first: impl Iterator<Item = Kept>,
+    second: impl Iterator<Item = Kept>,
+) -> impl Iterator<Item = Kept> {
+    let (mut first, mut second) = (first.peekable(), second.peekable());
+    std::iter::from_fn(move || match (first.peek(), second.peek()) {
+        (Some(one), Some(other)) if one.at < other.at => first.next(),
+        (_, Some(_)) => second.next(),
+        (_, None) => first.next(),
     })
 }
 

@@ -4,6 +4,7 @@ mod balance;
 mod dedup_log;
 mod defer;
 mod mover;
+mod pages;
 mod parts;
 mod relocate;
 mod saved_keys;
@@ -37,6 +38,7 @@ pub(super) enum Done {
     Redelivery(Box<balance::Redelivery>),
     KeysSaved(Vec<CarriedEntry>),
     Copied(Box<Copied>),
+    Pages(Box<pages::Written>),
     Parts(Box<parts::Step>),
     Deferred(QueueId, ToDefer),
     Moved(Box<mover::Outcome>),
@@ -53,6 +55,7 @@ pub(super) struct Reclaimer {
     snapshot: Snapshot,
     keys: DedupLog,
     side: Relocation,
+    paging: pages::Paging,
     parts: parts::Parts,
     mover: Mover,
     /// Bytes of the files that unmoved messages keep, as they were last reported.
@@ -62,11 +65,11 @@ pub(super) struct Reclaimer {
 impl Reclaimer {
     /// After the shard was loaded again: nothing that was planned counts.
     pub(super) fn reset(&mut self) {
-        let Self { truncation, snapshot, keys, side, parts, mover, kept_bytes: _ } = self;
+        let Self { truncation, snapshot, keys, side, paging, parts, mover, kept_bytes: _ } = self;
         truncation.reset();
         snapshot.reset();
         keys.reset();
-        (*side, *parts, *mover) = Default::default();
+        (*side, *paging, *parts, *mover) = Default::default();
     }
 
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
@@ -88,6 +91,7 @@ impl Reclaimer {
             Done::Redelivery(read) => balance::redeliver(shard, deliveries, *read),
             Done::EventsFreed => self.events_freed(shard),
             Done::KeysSaved(entries) => self.keys_saved(shard, &entries),
+            Done::Pages(written) => self.pages_written(shard, *written),
             Done::Parts(step) => self.parts_done(shard, *step),
             Done::Copied(copied) => self.copied_to_side_log(shard, *copied),
             Done::Deferred(queue, waiting) => {
@@ -110,6 +114,7 @@ impl Reclaimer {
         dirty.extend(self.truncation.sweep(shard, now));
         dirty.sort_unstable();
         dirty.dedup();
+        self.paging.note_changed(shard, &dirty);
         self.free(shard, loader, dead_letters, dirty);
         self.free_emptied(shard, loader, now);
         self.snapshot(shard);
@@ -118,6 +123,7 @@ impl Reclaimer {
         self.save_keys(shard, publishes);
         self.relocate(shard, now);
         self.free_parts(shard, now);
+        self.store_pages(shard, now);
     }
 
     /// The next tick may have something to free.

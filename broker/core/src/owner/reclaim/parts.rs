@@ -322,7 +322,12 @@ fn in_the_way(state: &Queue, band: Band, lane: &LaneLog, volume: &Volume, times:
             end = end.min(at);
             break;
         } else if !state.is_finished(place) {
-            kept.push(Kept { id: DeliveryId { seq: Seq(0), place, attempt: 0 }, at, bytes });
+            kept.push(Kept {
+                id: DeliveryId { seq: Seq(0), place, attempt: 0 },
+                at,
+                bytes,
+                page: None,
+            });
         }
     }
     let files = files_of(lane, volume);

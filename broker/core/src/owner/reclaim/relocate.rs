@@ -19,17 +19,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often there is a look.
-const EVERY: Duration = Duration::from_millis(500);
+pub(super) const EVERY: Duration = Duration::from_millis(500);
 /// The same after a message could not be read or copied.
 pub(super) const AGAIN: Duration = Duration::from_secs(30);
 /// The most bytes that are copied in one turn, and the most of one append.
 const TURN_BYTES: u64 = 8 << 20;
 /// See [`TURN_BYTES`].
-const APPEND_BYTES: u64 = 1 << 20;
+pub(super) const APPEND_BYTES: u64 = 1 << 20;
 /// The most messages that one look counts. It is more than can be worth a copy in a file of the default size.
 const LOOK_MAX: usize = 1 << 18;
 /// The same while space runs short.
 const TIMES_PRESSED: u64 = 2;
+/// The most pages of dead messages that one turn opens, and for how long.
+const PAGES_MAX: usize = 16;
+const PAGE_KEPT: Duration = Duration::from_secs(3);
 /// What a record takes beside its message.
 const OVERHEAD: u64 = 128;
 
@@ -69,6 +72,10 @@ pub(crate) struct Copied {
 impl Copied {
     pub(super) fn one(side: Log, append: (QueueId, Offset, Vec<DeliveryId>)) -> Self {
         Self { appends: vec![append], error: None, opened: Some(side) }
+    }
+
+    pub(super) fn none(side: Log) -> Self {
+        Self { opened: Some(side), ..Self::default() }
     }
 
     fn failed(why: impl ToString) -> Self {
@@ -129,7 +136,7 @@ pub(super) fn times(level: Level) -> u64 {
 /// Of a large message only the record is copied here, which seldom has more than its start and usual headers.
 fn as_record(shard: &Shard<impl Sink>, one: Kept) -> Kept {
     let is_large = one.bytes as usize > shard.shared.large.inline_max() + HEADERS_MAX;
-    if is_large { Kept { bytes: 4 << 10, ..one } } else { one }
+    if is_large && one.page.is_none() { Kept { bytes: 4 << 10, ..one } } else { one }
 }
 
 /// A part of them would free no file.
@@ -152,7 +159,14 @@ fn turn(kept: impl Iterator<Item = Kept>, count: usize) -> Vec<Kept> {
         bytes += u64::from(one.bytes) + OVERHEAD;
         bytes <= TURN_BYTES
     };
-    kept.take(count).take_while(fits).collect()
+    kept.take(count).take_while(|one| one.page.is_none()).take_while(fits).collect()
+}
+
+/// The pages among these, if one comes first. Their messages can be copied only once they have entries.
+fn pages_in_the_way(kept: impl Iterator<Item = (QueueId, Kept)>) -> Vec<(QueueId, Offset)> {
+    let mut pages = kept.map(|(queue, one)| Some((queue, one.page?))).peekable();
+    let is_first = pages.peek().is_some_and(Option::is_some);
+    pages.flatten().take(if is_first { PAGES_MAX } else { 0 }).collect()
 }
 
 impl Reclaimer {
@@ -202,7 +216,10 @@ impl Reclaimer {
             // What is not worth it now may be when there is less space.
             let records = || keeping(state, band).map(|one| as_record(shard, one));
             let count = worth(&files, end, records(), times);
-            if count > 0 {
+            let pages = pages_in_the_way(records().take(count).map(|one| (queue, one)));
+            if !pages.is_empty() {
+                pages.into_iter().for_each(|page| shard.want_page(page, PAGE_KEPT));
+            } else if count > 0 {
                 let (items, log) = (turn(records(), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
                 let waiting: Vec<_> = waiting
@@ -238,12 +255,24 @@ impl Reclaimer {
         }
         let queues = shard.state.queues();
         let mut kept: Vec<_> = queues
-            .flat_map(|(id, queue)| queue.kept_relocated().map(move |one| (id, one)))
+            .flat_map(|(id, queue)| {
+                // The messages of an open page have entries, so only its own record is left.
+                let pages = queue.pages().keeping(None).map(|one| match one.page {
+                    Some(at) if queue.pages().is_open(at) => Kept { at, bytes: 4 << 10, ..one },
+                    _ => one,
+                });
+                queue.kept_relocated().chain(pages).map(move |one| (id, one))
+            })
             .map(|(id, one)| (id, as_record(shard, one)))
             .collect();
         kept.sort_by_key(|(_, one)| one.at);
         let end = shard.side_log.durable();
         let count = worth(&files, end, kept.iter().map(|(_, one)| *one), times);
+        for page in pages_in_the_way(kept.iter().copied().take(count)) {
+            // A closed one is opened now, and recalled in a later turn.
+            shard.recall_page(page);
+            shard.want_page(page, PAGE_KEPT);
+        }
         let most = turn(kept.iter().map(|(_, one)| *one), count).len();
         kept.truncate(most);
         if kept.is_empty() || !can_copy(shard, kept.iter().map(|(_, one)| one)) {
@@ -322,9 +351,8 @@ impl Reclaimer {
             }
             Some(_) => false,
             None => {
-                let first =
-                    shard.state.queues().filter_map(|(_, queue)| queue.kept_relocated().next());
-                let floor = first.map(|one| one.at).min().unwrap_or(log.durable());
+                let firsts = shard.state.queues().filter_map(|(_, queue)| queue.side_floor());
+                let floor = firsts.min().unwrap_or(log.durable());
                 let mut pins = shard.queues.keys().filter_map(|id| shard.shared.registry.pin(*id));
                 if floor >= second
                     && let Some(pin) = pins.find(|pin| pin.side_floor() < floor)
@@ -405,7 +433,12 @@ mod tests {
 
     fn kept(at: u64, bytes: u32) -> Kept {
         let place = Place { band: Band::DEFAULT, offset: Offset(at) };
-        Kept { id: DeliveryId { seq: Seq(at), place, attempt: 1 }, at: Offset(at), bytes }
+        Kept {
+            id: DeliveryId { seq: Seq(at), place, attempt: 1 },
+            at: Offset(at),
+            bytes,
+            page: None,
+        }
     }
 
     fn count(end: u64, messages: &[(u64, u32)]) -> usize {

@@ -68,11 +68,13 @@ fn meaning(event: &Event) -> Option<(Kind, Option<DeadReason>, Option<&str>)> {
     })
 }
 
-fn each_delivery(event: &Event, mut with: impl FnMut(&DeliveryId)) {
+pub(super) fn each_delivery(event: &Event, mut with: impl FnMut(&DeliveryId)) {
     match event {
-        Event::Ended { items, .. } | Event::Redriven { items, .. } | Event::Moved { items, .. } => {
-            items.iter().for_each(with)
-        }
+        Event::Ended { items, .. }
+        | Event::Redriven { items, .. }
+        | Event::SetAside { items, .. }
+        | Event::Moving { items, .. }
+        | Event::Moved { items, .. } => items.iter().for_each(with),
         Event::Returned { items, .. } => items.iter().for_each(|(id, _)| with(id)),
         Event::Delivered { items, .. }
         | Event::Removed { items, .. }

@@ -31,6 +31,7 @@ pub(super) struct Trouble {
 impl<D: Sink> Shard<D> {
     /// Writes an event and applies it; `then` and listeners are told when it is durable.
     pub(crate) fn event(&mut self, event: Event, then: Option<Then>) {
+        self.recall_pages_of(&event);
         let now = self.time.stamp();
         self.announce(&event, now.wall_ms);
         if !self.runs.is_empty() {

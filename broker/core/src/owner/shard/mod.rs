@@ -12,6 +12,7 @@ mod lane_log;
 mod large;
 mod logs;
 mod memory;
+mod pages;
 mod parts;
 mod progress;
 mod queue;
@@ -32,6 +33,7 @@ pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub}
 pub(super) use large::NEVER_LARGE;
 pub(crate) use large::{LargeMessages, check_room, check_size};
 pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
+pub(super) use pages::PagePin;
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};
 pub(super) use read::{
@@ -43,7 +45,7 @@ pub(crate) use reserve::Blocked;
 pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, MOVERS, Shared};
-pub(super) use side_log::{relocation_event, unwrap_relocated, wrap_relocated};
+pub(super) use side_log::{relocation_event, unwrap_relocated, wrap_page, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 pub(super) use volume::Volume;
 pub(crate) use volume::VolumeSize;
@@ -144,6 +146,7 @@ pub(super) struct Shard<D> {
     pub(super) refused_schedules: BTreeMap<QueueId, crate::api::Waits>,
     pub(super) next_tick: Duration,
     pub(super) runs: runs::Runs,
+    pub(super) pages: pages::OpenPages,
     trouble: Trouble,
     announcer: Announcer,
     results: Option<Replicated>,
@@ -177,6 +180,7 @@ impl<D: Sink> Shard<D> {
             results: Replicated::new(&shared.outcomes, layout.shard, &store, &shared.account),
             traces: Replicated::new(&shared.traces, layout.shard, &store, &shared.account),
             excerpts: BTreeMap::new(),
+            pages: pages::OpenPages::default(),
             runs: runs::Runs::new(&shared.registry.memory),
             shared,
             layout,
@@ -238,6 +242,7 @@ impl<D: Sink> Shard<D> {
         self.funds = reserve::Funds::default();
         self.memory = memory::Charges::new(&self.shared.registry.memory);
         self.runs = runs::Runs::new(&self.shared.registry.memory);
+        self.pages = pages::OpenPages::default();
         self.forget_notices();
         // An append heals the log. Until then it may hold messages that it does not show.
         if std::mem::replace(&mut self.unmoved, unmoved).is_used()

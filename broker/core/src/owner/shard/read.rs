@@ -2,7 +2,7 @@
 
 use super::lane_log::{LaneLog, LaneReader};
 use super::queue::{Loaded, Runtime};
-use super::side_log::unwrap_relocated;
+use super::side_log::{unwrap_page, unwrap_relocated};
 use super::{Shard, Shared, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
@@ -11,6 +11,7 @@ use crate::event::Place;
 use crate::logs::Log;
 use crate::message::{self, Life, Reference};
 use crate::share::{Sharer, Taken, Tenant};
+use crate::state::pages::Row;
 use crate::state::{NEVER, Queue};
 use crate::task::guarded_bytes;
 use bytes::Bytes;
@@ -68,6 +69,10 @@ impl Wanted {
         Self { seq, place, relocated }
     }
 
+    pub(crate) const fn of_row(row: &Row) -> Self {
+        Self::new(row.seq(), row.place, row.relocated)
+    }
+
     /// It is still where it was to be read.
     pub(crate) fn stayed(&self, state: &Queue) -> bool {
         state.relocated_at(self.place) == self.relocated
@@ -110,6 +115,15 @@ impl Sources {
     ) -> Result<Option<Record>, ReadError> {
         let copy = self.side.read_from(at)?.next()?.filter(|copy| copy.offset == at);
         Ok(copy.and_then(|copy| unwrap_relocated(self.queue, place, copy)))
+    }
+
+    /// The page of dead messages that is `at` in the side log. None if it is lost. Blocks.
+    pub(crate) fn read_page(&self, at: Offset) -> Result<Option<Vec<Row>>, ReadError> {
+        match self.side.read_from(at).and_then(|mut reader| reader.next()) {
+            Ok(Some(record)) if record.offset == at => Ok(unwrap_page(self.queue, &record)),
+            Ok(_) | Err(ReadError::Damaged(_) | ReadError::Gone { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The bytes of a large message's parts. None if they are lost. Blocks.

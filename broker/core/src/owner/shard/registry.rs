@@ -33,6 +33,8 @@ pub(crate) struct Listed {
     delayed: AtomicU64,
     redelivered: AtomicU64,
     dead: AtomicU64,
+    /// Since when it has had more than [`MANY_DEAD`], in Unix milliseconds.
+    many_dead_ms: AtomicU64,
     /// What it counts with in [`Registry::stored`].
     bytes: AtomicU64,
     paused: AtomicBool,
@@ -49,6 +51,9 @@ pub(crate) struct Listed {
     payload_max: AtomicUsize,
     keeps_countdowns: AtomicBool,
 }
+
+/// More dead messages of one queue raise an alert.
+const MANY_DEAD: u64 = 10_000;
 
 /// The setting, and the state of its rate.
 type WebhookState = (Option<Arc<Webhook>>, u64);
@@ -114,6 +119,7 @@ impl Listed {
             delayed: zero(),
             redelivered: zero(),
             dead: zero(),
+            many_dead_ms: zero(),
             bytes: zero(),
             paused: AtomicBool::new(false),
             full: Mutex::new(None),
@@ -431,7 +437,13 @@ impl Registry {
     }
 
     /// An owner tells a queue's counts, and what happened to its messages up to this second of elapsed time.
-    pub(crate) fn report(&self, id: QueueId, state: &Queue, runtime: &super::Runtime, second: u64) {
+    pub(crate) fn report(
+        &self,
+        id: QueueId,
+        state: &Queue,
+        runtime: &super::Runtime,
+        (second, time): (u64, &Time),
+    ) {
         let (queues, counts) = (self.read(), state.counts());
         let Some((name, listed)) = queues.by_id.get(&id) else { return };
         self.count_stored(name, listed, || {
@@ -441,7 +453,10 @@ impl Registry {
         listed.in_flight.store(counts.in_flight, Ordering::Relaxed);
         listed.delayed.store(counts.delayed, Ordering::Relaxed);
         listed.redelivered.store(counts.redelivered, Ordering::Relaxed);
-        listed.dead.store(counts.dead, Ordering::Relaxed);
+        let was_many = listed.dead.swap(counts.dead, Ordering::Relaxed) > MANY_DEAD;
+        if counts.dead > MANY_DEAD && !was_many {
+            listed.many_dead_ms.store(time.wall_ms(), Ordering::Relaxed);
+        }
         listed.paused.store(state.paused(), Ordering::Relaxed);
         listed.letters.moving.store(state.transfer().is_some(), Ordering::Relaxed);
         let mut activity = lock(&listed.activity);
@@ -603,6 +618,17 @@ impl Registry {
         }
         *known = (missing != 0).then_some((since_ms, missing));
         missing != before
+    }
+
+    /// Queues with many dead messages, by name: how many, and since when.
+    pub(crate) fn with_many_dead(&self) -> Vec<(QueueName, u64, u64)> {
+        let queues = self.read();
+        let many = queues.by_name.iter().filter_map(|(name, listed)| {
+            let [dead, since_ms] =
+                [&listed.dead, &listed.many_dead_ms].map(|one| one.load(Ordering::Relaxed));
+            (dead > MANY_DEAD).then(|| (name.clone(), dead, since_ms))
+        });
+        many.collect()
     }
 
     /// Queues whose balance is wrong, by name: how many messages are missing, and since when.

@@ -1,8 +1,9 @@
-//! The records of the side log: copies of messages, each with whose it is.
+//! The records of the side log: copies of messages, each with whose it is, and pages of dead messages.
 
 use crate::api::{Band, QueueId};
 use crate::event::{DeliveryId, Event, Place};
 use crate::message::decode_head;
+use crate::state::pages::{self, Row};
 use plimsoll::{Offset, Record};
 
 /// What stands before the payload of a copy: queue, band, offset, and when it was published.
@@ -16,6 +17,16 @@ pub(crate) fn wrap_relocated(queue: QueueId, place: Place, record: &Record) -> V
     payload.extend(record.millis.to_le_bytes());
     payload.extend(&record.payload);
     payload
+}
+
+/// A page's record has no headers, and begins with its queue.
+pub(crate) fn wrap_page(queue: QueueId, page: &[u8]) -> Vec<u8> {
+    [&queue.0.to_le_bytes(), page].concat()
+}
+
+pub(crate) fn unwrap_page(queue: QueueId, record: &Record) -> Option<Vec<Row>> {
+    let page = record.payload.strip_prefix(&queue.0.to_le_bytes())?;
+    pages::decode(page).ok().filter(|_| record.headers.is_empty())
 }
 
 /// The event that says where this copy is.

@@ -417,6 +417,16 @@ impl Queue {
         Some(result)
     }
 
+    /// The followers and parents of its groups.
+    pub(super) fn needed_by_groups(&self) -> BTreeSet<Seq> {
+        let Some(groups) = &self.groups else { return BTreeSet::new() };
+        let own = groups.all.values().map(|group| group.of.keep);
+        let keeps = own.chain(groups.shared.values().map(|(_, definition)| definition.keep));
+        let parents =
+            keeps.filter_map(|keep| if let Keep::Parent(seq) = keep { Some(seq) } else { None });
+        parents.chain(groups.all.keys().copied()).collect()
+    }
+
     /// Follows an event that was just applied.
     pub(super) fn count_members(&mut self, event: &Event) {
         self.with_groups(|groups, queue| groups.count(queue, event));

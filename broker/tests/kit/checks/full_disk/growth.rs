@@ -73,7 +73,10 @@ pub fn dead_messages(scale: Scale) -> Result<(), String> {
         publish(run, 0..scale.messages);
         run.fill_disk();
         settle_all(run, "reject");
-        assert!(!run.may("PATCH /queue/other", json!({ "max_dead": 0 })), "nothing pays for it");
+        assert!(
+            !run.may("PATCH /queue/other", json!({ "max_dead": 1_000_000 })),
+            "nothing pays for it"
+        );
         run.must("PATCH /queue/other", json!({ "max_dead": 5, "lease_ms": HOUR_MS }));
         run.crash();
         assert_eq!(run.count("jobs", "dead"), scale.messages);

@@ -165,6 +165,15 @@ impl Book {
         self.entries.iter().filter(|entry| entry.is_owed()).filter_map(|entry| entry.id).collect()
     }
 
+    /// Each message that is surely dead must be listed once.
+    pub(super) fn listed_dead(&self, ids: &[u64]) {
+        let dead = self.entries.iter().filter(|entry| entry.dead == Known::Yes && entry.is_owed());
+        for entry in dead {
+            let times = ids.iter().filter(|id| Some(**id) == entry.id).count();
+            assert!(times == 1, "{} lists a dead message {times} times: {entry:?}", self.queue);
+        }
+    }
+
     /// Compares the counts that the queue shows.
     pub(super) fn shown(&self, counts: &Value) {
         let kinds = ["ready", "in_flight", "delayed", "dead"];

@@ -27,6 +27,8 @@ enum Operation {
     PublishToWaiting,
     Receive,
     Settle(&'static str),
+    Outage,
+    ListDead,
     Cancel,
     Purge,
     Redrive,
@@ -35,13 +37,15 @@ enum Operation {
 }
 
 /// Each with the odds, one in so many, that a phase has it. Phases without receives leave backlogs.
-const OPERATIONS: [(Operation, u8); 11] = [
+const OPERATIONS: [(Operation, u8); 13] = [
     (Operation::Publish, 1),
     (Operation::PublishToWaiting, 3),
     (Operation::Receive, 3),
     (Operation::Settle("ack"), 2),
     (Operation::Settle("nack"), 4),
     (Operation::Settle("reject"), 4),
+    (Operation::Outage, 6),
+    (Operation::ListDead, 4),
     (Operation::Cancel, 2),
     (Operation::Purge, 20),
     (Operation::Redrive, 8),
@@ -157,6 +161,8 @@ impl User {
                     let count = self.chance.usize(1..8);
                     self.settle(verb, count).await;
                 }
+                Operation::Outage => self.outage().await,
+                Operation::ListDead => self.list_dead().await,
                 Operation::Cancel => self.cancel_any().await,
                 Operation::Purge => self.purge().await,
                 Operation::Redrive => self.redrive().await,
@@ -255,6 +261,34 @@ impl User {
         let results = results.filter(|_| !(is_in_doubt && verb == "reject"));
         for (nth, entry) in held.into_iter().enumerate() {
             entry.settled(verb, results.as_ref().map(|results| results[nth]));
+        }
+    }
+
+    /// All jobs fail for a while.
+    async fn outage(&mut self) {
+        for _ in 0..self.chance.u8(1..4) {
+            self.publish().await;
+            self.receive().await;
+            self.settle("reject", 32).await;
+        }
+    }
+
+    /// Goes through the list of dead messages, or through a search for them.
+    async fn list_dead(&mut self) {
+        let (route, field) =
+            [("dead?", "dead"), ("search?state=dead&", "messages")][self.chance.usize(..2)];
+        let first =
+            format!("/api/v1/queue/{}/{route}limit={}", self.book.queue, self.chance.u8(1..20));
+        let (mut ids, mut path) = (Vec::new(), first.clone());
+        loop {
+            let Ok(page) = done(self.client.get(&path).await) else { return };
+            let id = |one: &Value| one["id"].as_str().unwrap().parse::<u64>().unwrap();
+            ids.extend(page[field].as_array().unwrap().iter().map(id));
+            let Some(next) = page["next"].as_str() else { break };
+            path = format!("{first}&after={next}");
+        }
+        if !self.is_in_doubt() {
+            self.book.listed_dead(&ids);
         }
     }
 

@@ -74,6 +74,7 @@ struct Plan {
     queues: Vec<(QueueName, Vec<u8>)>,
     routing: Vec<Change>,
     needs_tokens: bool,
+    has_earlier_defaults: bool,
     bytes: u64,
     largest: usize,
     messages: u64,
@@ -87,6 +88,8 @@ impl Plan {
         match &frame.record {
             Some(Record::Head(head)) => {
                 self.name = format!("{}-{}{}", head.source, head.created_ms, options.queue);
+                self.has_earlier_defaults =
+                    ["0.2.", "0.3.", "0.4."].iter().any(|old| head.version.starts_with(old));
                 self.shift_ms =
                     if options.shift_times { now_ms.saturating_sub(head.created_ms) } else { 0 };
             }
@@ -100,7 +103,14 @@ impl Plan {
             Some(Record::Queue(queue)) if is_wanted(&queue.name) => {
                 self.bytes = self.bytes.saturating_add(queue.bytes);
                 self.excess.add_queue(queue);
-                self.queues.push((queue.name.clone(), frame.bytes.to_vec()));
+                let mut bytes = frame.bytes.to_vec();
+                if self.has_earlier_defaults && queue.settings.has_earlier_max_dead() {
+                    let mut queue = queue.clone();
+                    queue.settings.base.max_dead = 0;
+                    bytes.clear();
+                    plimsoll_broker::backup::put(&mut bytes, &Record::Queue(queue), &[]);
+                }
+                self.queues.push((queue.name.clone(), bytes));
             }
             Some(Record::Message(message)) if is_wanted(&message.queue) => {
                 (self.messages, self.largest) =

@@ -124,7 +124,7 @@ impl Keys {
         if is_dead(state, holder.place()) {
             self.dead.insert(holder.place(), (key, holder));
         }
-        if self.dead.len() as u64 > 2 * state.counts().dead {
+        if self.dead.len() > 2 * state.dead_entries() {
             self.dead.retain(|place, _| is_dead(state, *place));
         }
     }

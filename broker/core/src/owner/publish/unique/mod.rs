@@ -284,6 +284,20 @@ impl Publishes {
         Some(())
     }
 
+    /// These dead messages have entries again, and a redrive needs their keys.
+    pub(crate) fn note_keys_of_dead(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        deliveries: &mut Deliveries,
+        queue: QueueId,
+        dead: &[Loaded],
+    ) {
+        let keyed =
+            |one: &Loaded| Some(Keyed::new(key_in(shard, queue, &one.message.content)?, one));
+        let found = dead.iter().filter_map(keyed).collect();
+        self.add_unique(shard, deliveries, queue, found);
+    }
+
     /// Comes before any delivery, so that an older message is never retried after the newer one, not even after a crash.
     pub(crate) fn drop_superseded(
         &mut self,

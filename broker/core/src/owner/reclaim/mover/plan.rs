@@ -184,9 +184,11 @@ fn items_of(
     let suspect_from = state.and_then(|state| state.suspect_from(band));
     let whole_from = suspect_from.map_or(whole_from, |from| whole_from.min(from));
     let pin = runtime.and_then(|runtime| runtime.pin.upgrade());
+    // A message in a page has no entry, as if it were finished.
+    let may_be_stubs = state.map_or(Offset(0), |state| state.pages().end_in(band))..whole_from;
     slots.map(move |(offset, slot)| {
-        let is_finished =
-            offset < whole_from && state.is_some_and(|of| of.is_finished(Place { band, offset }));
+        let is_finished = may_be_stubs.contains(&offset)
+            && state.is_some_and(|of| of.is_finished(Place { band, offset }));
         let pin = pin.as_deref().filter(|pin| is_finished && offset >= pin.floor(band));
         let is_finished = pin.inspect(|pin| pin.note_kept_space()).is_none() && is_finished;
         Item { offset, slot, is_finished }
