@@ -357,6 +357,13 @@ impl Memory {
         std::mem::take(&mut state.ready).len() as u64
     }
 
+    /// Counts as deleted from now on, unless a message is ready.
+    pub(crate) fn close_if_empty(&self) -> bool {
+        let mut state = self.current();
+        state.is_deleted |= state.ready.is_empty();
+        state.is_deleted
+    }
+
     pub(crate) fn delete(&self) -> u64 {
         lock(&self.state).is_deleted = true;
         self.changed.notify_waiters();

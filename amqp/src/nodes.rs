@@ -6,7 +6,7 @@ use crate::queues::{Queues, Site};
 use crate::workers::Identity;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use plimsoll_broker_core::api::{Fault, HoldScope, NewMessage, PAYLOAD_CEILING, Verb};
+use plimsoll_broker_core::api::{Fault, Feature, HoldScope, NewMessage, PAYLOAD_CEILING, Verb};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::Host;
 use plimsoll_broker_core::service::{Dropped, Error};
@@ -44,6 +44,8 @@ pub(crate) enum Question {
     Settle(Settlement, Vec<String>),
     Purge,
     Delete,
+    /// Answered with whether it was empty. Nodes before 0.5.0 refuse it.
+    DeleteIfEmpty,
     /// It was declared again, so a postponed deletion is off.
     Keep,
     /// To its leader, before it is deleted.
@@ -187,6 +189,9 @@ impl Queues {
                 serde_json::to_vec(&())
             }
             (Question::Purge, Some(memory)) => serde_json::to_vec(&memory.purge(Dropped::Purged)),
+            (Question::DeleteIfEmpty, Some(memory)) => serde_json::to_vec(
+                &(memory.close_if_empty() && self.delete_memory(&name).is_some()),
+            ),
             (Question::Delete, Some(_)) => serde_json::to_vec(&self.delete_memory(&name)),
         }
     }
@@ -248,6 +253,18 @@ impl Queues {
             Site::There(node) => {
                 self.ask::<Usage>(node, name, Question::Usage).await?.and_then(|of| of.ready)
             }
+        })
+    }
+
+    /// False for a queue in memory that has ready messages. An empty one counts as deleted from now on.
+    pub(crate) async fn close_if_empty(&self, name: &QueueName) -> Result<bool, Error> {
+        Ok(match self.site(name) {
+            Site::Stored => true,
+            Site::Here(memory) => memory.close_if_empty(),
+            Site::There(node) if self.service.has(Feature::DeletingIfEmpty).await => {
+                self.ask(node, name, Question::DeleteIfEmpty).await?.unwrap_or(true)
+            }
+            Site::There(_) => self.ready_in_memory(name).await?.unwrap_or(0) == 0,
         })
     }
 

@@ -403,7 +403,7 @@ impl Channel {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} has consumers", name.as_str()))
             );
-        } else if if_empty && link.queues.ready_in_memory(&name).await? > Some(0) {
+        } else if if_empty && !link.queues.close_if_empty(&name).await? {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} is not empty", name.as_str()))
             );

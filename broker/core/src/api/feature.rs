@@ -15,9 +15,13 @@ pub enum Feature {
     Balances,
     Debounce,
     DelayHeader,
+    /// Of an AMQP queue in the memory of another node, in one step.
+    DeletingIfEmpty,
     /// A queue may begin with another id than 1.
     FirstIds,
     Groups,
+    /// Priorities above 10.
+    HighPriorities,
     KeyConcurrency,
     LargeMessages,
     LongDelays,
@@ -82,7 +86,7 @@ impl Feature {
             | Self::TenantPartitions
             | Self::TransferConflicts
             | Self::WebhookOptions => 3,
-            Self::Balances | Self::FirstIds => 4,
+            Self::Balances | Self::DeletingIfEmpty | Self::FirstIds | Self::HighPriorities => 4,
             #[cfg(test)]
             Self::Trial => plimsoll_cluster::meta::FORMAT + 1,
         }
