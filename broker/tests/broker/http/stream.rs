@@ -105,12 +105,14 @@ async fn messages_that_a_stream_does_not_keep_lose_no_attempt() {
     let _other = served.stream("jobs", json!({ "credit": 2 })).await;
     let (mut stream, mut end) = served.stream("jobs", json!({ "credit": 3 })).await;
     stream.message().await;
+    let stale = json!({ "receipt": stream.message().await["receipt"] }).to_string();
     end["keep"] = 1.into();
     served.ask("POST", &format!("{STREAM}/end"), end.to_string()).await;
     while stream.line().await["end"].is_null() {}
     let got = served.receive("jobs", json!({ "max": 9 })).await["messages"].take();
     let got = got.as_array().unwrap().iter().map(|one| json!([one["id"], one["attempts"]]));
     assert_eq!(got.collect::<serde_json::Value>(), json!([["4", 1], ["5", 1], ["6", 1]]));
+    served.ask_as("", "POST /queue/jobs/ack", &stale).await.is(410, "GONE");
 }
 
 /// More than a connection takes at once is on its way, and the client leaves after the first message.

@@ -78,7 +78,7 @@ impl Deliveries {
     ) -> FollowUp {
         let items = self.receivers(queue).map(|of| of.of_stream(credit, numbers));
         let term = shard.store.lead().map(Lead::term);
-        self.undo(shard, Leased { queue, items: items.unwrap_or_default(), term })
+        self.take_back_from(shard, Leased { queue, items: items.unwrap_or_default(), term }, true)
     }
 
     /// Undoes a consumer's deliveries, except those with these receipts.
@@ -101,7 +101,16 @@ impl Deliveries {
 
     /// Takes deliveries back, with their attempts.
     pub(crate) fn undo(&mut self, shard: &mut Shard<impl Sink>, leased: Leased) -> FollowUp {
-        let Leased { queue, mut items, term } = leased;
+        self.take_back_from(shard, leased, false)
+    }
+
+    /// If a client `has_receipts`, the next deliveries get others. In a cluster they always do.
+    fn take_back_from(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        Leased { queue, mut items, term }: Leased,
+        has_receipts: bool,
+    ) -> FollowUp {
         let own_term = shard.store.lead().map(Lead::term);
         let state = shard.state.queue(queue).filter(|_| term.is_none() || term == own_term);
         // What was delivered again since, or settled by a receipt that got through, is not this delivery's any more.
@@ -121,7 +130,7 @@ impl Deliveries {
             if items.is_empty() {
                 continue;
             }
-            if own_term.is_none() {
+            if own_term.is_none() && !has_receipts {
                 let (end, note) = (End::Undone, Note::default());
                 shard.event(Event::Ended { queue, end, note, items }, None);
                 continue;
