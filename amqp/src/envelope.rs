@@ -100,7 +100,7 @@ impl Envelope {
     /// Its priority in a queue that has this default, and this highest one.
     pub(crate) fn priority(&self, (default, highest): (u8, u8)) -> Band {
         let asked = self.properties.get(Property::Priority).map_or(default, |bytes| bytes[0]);
-        Band::at_most_top(asked.min(highest))
+        Band::of_amqp(asked.min(highest))
     }
 
     /// `headers` are the broker's own. Their names begin as that of the envelope does.

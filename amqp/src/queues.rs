@@ -136,6 +136,7 @@ pub(crate) struct Queues {
     pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
     listens: bool,
     is_upgraded: AtomicBool,
+    has_high_priorities: AtomicBool,
     started: Instant,
     ids: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
@@ -200,6 +201,7 @@ impl Queues {
             workers: Default::default(),
             elections: Default::default(),
             is_upgraded: service.node_number().is_none().into(),
+            has_high_priorities: service.node_number().is_none().into(),
             marks: Default::default(),
             refusals: Default::default(),
             memory_queues: Pool::new(IN_MEMORY_MAX),
@@ -221,10 +223,13 @@ impl Queues {
 
     /// False while its cluster has a node of an earlier version. Routing goes by the last answer.
     pub(crate) async fn is_upgraded(&self) -> bool {
-        if !self.is_upgraded.load(Relaxed)
-            && Box::pin(self.service.has(Feature::AmqpArguments)).await
-        {
-            self.is_upgraded.store(true, Relaxed);
+        for (has, feature) in [
+            (&self.is_upgraded, Feature::AmqpArguments),
+            (&self.has_high_priorities, Feature::HighPriorities),
+        ] {
+            if !has.load(Relaxed) && Box::pin(self.service.has(feature)).await {
+                has.store(true, Relaxed);
+            }
         }
         self.is_upgraded.load(Relaxed)
     }
@@ -560,7 +565,10 @@ impl Queues {
             };
             let target = |(queue, is_delayed): (QueueName, bool)| {
                 let asked = topology.queue(&queue).map(Asked);
-                let top = if self.is_upgraded.load(Relaxed) { 10 } else { 9 };
+                let top = match self.has_high_priorities.load(Relaxed) {
+                    true => u8::MAX,
+                    false => 9 + u8::from(self.is_upgraded.load(Relaxed)),
+                };
                 let priorities = asked.and_then(|of| of.priorities(top));
                 Ok(Target {
                     priority: priorities.map_or(Band::DEFAULT, |of| envelope.priority(of)),

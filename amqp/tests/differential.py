@@ -27,7 +27,6 @@ ALLOWED = {
     "a dead letter with a new routing key still shows its `CC`": "only the keys in x-death are compared",
     "`x-death` omits a routing key that was once in `BCC`": "such keys are not compared",
     "`reject-publish-dlx` also passes on the dead letters of other queues": "such a queue gets none",
-    "up to 255 priorities": "queues have 11 at most",
 }
 SINGLE = "x-single-active-consumer"
 STEPS, TTL_MS = 30, 40
@@ -167,7 +166,7 @@ class Program:
         if self.chance(0.7):
             arguments["x-dead-letter-exchange"] = self.pick("", self.name(*EXCHANGES))
             arguments |= {"x-dead-letter-routing-key": self.name(*WORK, "wait")} if self.chance(0.6) else {}
-        arguments |= {"x-message-ttl": TTL_MS} if short == "wait" else {"x-max-priority": self.pick(3, 10, 10)} if short == "c" else {}
+        arguments |= {"x-message-ttl": TTL_MS} if short == "wait" else {"x-max-priority": self.pick(3, 10, 255)} if short == "c" else {}
         return {"durable": self.chance(0.7), "exclusive": self.chance(0.1), "auto_delete": self.chance(0.2), "arguments": arguments}
 
     def both(self, who, name, *arguments, **options):

@@ -120,6 +120,24 @@ class Arguments(Case):
         self.restart()
         self.assertEqual([self.queue(name)["messages"]["ready"] for name in ("refusing", "strict", "deep")], [1, 3, 3])
 
+    def test_priorities_up_to_255_keep_their_order_also_after_a_restart_and_a_restore(self):
+        order = [255, 254, 200, 128, 75, 43, 42, 11, 10, 0]
+        for queue in self.kinds({"x-max-priority": 255}):
+            rank(self.channel(), queue, order[::2] + order[:0:-2])
+            self.assertEqual(drain(self.channel(), queue), [b"%d" % one for one in order])
+        channel = self.channel()
+        channel.queue_declare("high", durable=True, arguments={"x-max-priority": 255})
+        rank(channel, "high", order[::-1])
+        channel.basic_ack(channel.basic_get("high")[0].delivery_tag)
+        channel.basic_get("high")
+        channel.close()
+        self.restart()
+        backup = str(self.broker.directory / "backup")
+        self.command("backup", "save", backup, "--queue", "high")
+        self.broker.ask("DELETE", "queue/high")
+        self.command("backup", "restore", backup, "--queue", "high", "--resume")
+        self.assertEqual(drain(self.channel(), "high"), [b"%d" % one for one in order[1:]])
+
     def test_eleven_priorities_are_kept_apart(self):
         channel = self.channel()
         for queue in self.kinds({"x-max-priority": 10}):

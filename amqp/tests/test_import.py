@@ -124,10 +124,6 @@ class Again(Case):
         found = self.settings_after({}, max_length=3)
         self.assertEqual((found["max_messages"], found["max_ready"]), (0, 3))
 
-    def test_priorities_above_10_get_a_note(self):
-        told = Import.apply(self, {"queues": [queue("a", max_priority=10), queue("b", max_priority=11)]})
-        self.assertEqual(told.count("priorities above 10 count as 10"), 1)
-
 
 class Tools(Case):
     def test_the_commands_for_users_give_tokens_that_work(self):

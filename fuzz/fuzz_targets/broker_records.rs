@@ -83,7 +83,7 @@ impl Change {
 }
 
 fn band(band: u8) -> Band {
-    Band::stored(band % 33).unwrap()
+    Band::stored(u16::from(band % 33)).unwrap()
 }
 
 fn check_headers(headers: &[u8]) {
@@ -308,10 +308,10 @@ fn check_throttle_events(log: &[&[u8]]) {
     check_events(&log.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
-/// The same for the changes of groups, between other events.
-fn check_group_events(log: &[&[u8]]) {
+/// The same for the changes of groups or of pages, between other events.
+fn check_changes(kind: u8, log: &[&[u8]]) {
     let front = |of: &&[u8]| {
-        if of.first() < Some(&3) { [&[0x1f, 0x22, 1], *of].concat() } else { of.to_vec() }
+        if of.first() < Some(&4) { [&[0x1f, kind, 1], *of].concat() } else { of.to_vec() }
     };
     let log: Vec<_> = log.iter().map(front).collect();
     check_events(&log.iter().map(Vec::as_slice).collect::<Vec<_>>());
@@ -358,7 +358,8 @@ fuzz_target!(|input: Input<'_>| match input {
     Input::Events(log) => {
         check_events(&log);
         check_throttle_events(&log);
-        check_group_events(&log);
+        check_changes(0x22, &log);
+        check_changes(0x0e, &log);
     }
     Input::Snapshot(parts) => {
         let frame = Frame { boot: 1, now_ms: 1 << 40, wall_ms: 1 << 41 };

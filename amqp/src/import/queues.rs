@@ -3,7 +3,6 @@
 use super::export::{Declared, Fields, Kind};
 use super::{Importer, Settings, named, policies, prefix};
 use crate::arguments::Asked;
-use plimsoll_broker_core::api::Band;
 use plimsoll_broker_core::routing::{Arguments, Change, QueueFlags};
 use serde_json::{Map, Value};
 
@@ -78,9 +77,6 @@ impl<'a> Importer<'a> {
                 "quorum queues without a delivery limit",
                 "they get no limit, because the file has no rabbit_version; RabbitMQ 4 would give them a limit of 20",
             );
-        }
-        if Asked(&flags).highest_priority() > Some(Band::LAST.priority()) {
-            self.report.note(&what, "priorities above 10 count as 10");
         }
         let old = self.now.queues.get(&name);
         let wanted = Settings::new(old, &flags, lacks_limit && version >= Some(4));

@@ -179,7 +179,7 @@ mod tests {
             CATALOGUE,
             "broker/queue/1a/4",
             "broker/queue/000000000000001A/4",
-            "broker/queue/000000000000001a/33",
+            "broker/queue/000000000000001a/768",
             "broker/queue/000000000000001a/04",
             "broker/queue/+00000000000001a/4",
             "broker/queue/000000000000001a/4/5",

@@ -10,6 +10,8 @@ use siphasher::sip128::SipHasher24;
 
 /// The delivery: number, band, offset, attempt.
 const ID_LEN: usize = 8 + 1 + 8 + 4;
+/// Marks a band whose number also takes the highest byte of the offset, which no log reaches.
+const WIDE: u8 = 0x80;
 /// With the keyed hash behind it.
 const LEN: usize = ID_LEN + 16;
 /// As text.
@@ -85,8 +87,12 @@ pub(crate) fn claimed_seq(text: &str) -> Option<Seq> {
 fn front(id: &DeliveryId) -> [u8; ID_LEN] {
     let mut bytes = [0; ID_LEN];
     bytes[..8].copy_from_slice(&id.seq.0.to_le_bytes());
-    bytes[8] = id.place.band.get();
     bytes[9..17].copy_from_slice(&id.place.offset.0.to_le_bytes());
+    let [low, high] = id.place.band.get().to_le_bytes();
+    bytes[8] = low;
+    if id.place.band.get() >= WIDE.into() {
+        (bytes[8], bytes[16]) = (WIDE | high, low);
+    }
     bytes[17..].copy_from_slice(&id.attempt.to_le_bytes());
     bytes
 }
@@ -94,8 +100,10 @@ fn front(id: &DeliveryId) -> [u8; ID_LEN] {
 fn id(front: &[u8; ID_LEN]) -> Option<DeliveryId> {
     let mut bytes = Bytes(front);
     let seq = Seq(bytes.u64()?);
-    let band = Band::stored(bytes.u8()?)?;
-    let offset = Offset(bytes.u64()?);
+    let (first, mut offset) = (bytes.u8()?, bytes.array::<8>()?);
+    let wide = || [std::mem::take(&mut offset[7]), first ^ WIDE];
+    let number = (first >= WIDE).then(wide).map_or(first.into(), u16::from_le_bytes);
+    let (band, offset) = (Band::stored(number)?, Offset(u64::from_le_bytes(offset)));
     Some(DeliveryId { seq, place: Place { band, offset }, attempt: bytes.u32()? })
 }
 
@@ -117,6 +125,16 @@ mod tests {
         assert_eq!(text, "AgEAAAAAAAAEBAEAAAAAAAADAAAAJmWX1CfUlltYMUyjbmZspA");
         assert_eq!(text.len(), TEXT_LEN);
         assert_eq!(Receipts::new(KEY).read(QueueId(1), &text), Some(delivery()));
+    }
+
+    #[test]
+    fn every_band_fits_into_a_receipt() {
+        for band in Band::all() {
+            let id =
+                DeliveryId { place: Place { band, offset: Offset(u64::MAX >> 8) }, ..delivery() };
+            let text = Receipts::new(KEY).issue(QueueId(1), &id);
+            assert_eq!(Receipts::new(KEY).read(QueueId(1), &text), Some(id));
+        }
     }
 
     #[test]

@@ -1,5 +1,9 @@
 //! The logs of a queue, by priority and by whose turn it is.
 
+use super::QueueId;
+use crate::wire::{Bytes, put_varint};
+use std::ops::RangeInclusive;
+
 /// In which order the messages of a log are delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Turn {
@@ -11,12 +15,12 @@ pub enum Turn {
     Due,
 }
 
-/// A priority, 0 to 10, of which the higher goes first, and an order of delivery: of each in use a queue has a log.
+/// A priority, 0 to 255, of which the higher goes first, and an order of delivery: of each in use a queue has a log.
 ///
 /// Bands are ordered by priority. Those of publishers are in order of [`Turn::Arrival`].
 // Four times the priority, plus the turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Band(u8);
+pub struct Band(u16);
 
 impl Default for Band {
     fn default() -> Self {
@@ -26,75 +30,94 @@ impl Default for Band {
 
 impl Band {
     /// Where a message goes that names none.
-    pub const DEFAULT: Self = Self::at_most_top(4);
+    pub const DEFAULT: Self = Self::of_amqp(4);
     /// The first of all in their order.
     pub(crate) const FIRST: Self = Self(0);
     /// The last one in their order.
-    pub const LAST: Self = Self::at_most_top(Self::TOP).by(Turn::Due);
-    /// How many bands there are.
-    pub(crate) const ALL: usize = 33;
+    pub const LAST: Self = Self::of_amqp(u8::MAX).by(Turn::Due);
     /// How many priorities [`new`](Self::new) takes.
     pub const COUNT: usize = 10;
-    /// The priority above those. Only AMQP gives it.
-    pub(crate) const TOP: u8 = 10;
+    /// The first priority above those. Only AMQP gives it and the higher ones.
+    pub(crate) const HIGH: u8 = 10;
 
     /// A priority, in order of arrival; `None` above 9.
     #[must_use]
     pub const fn new(priority: u8) -> Option<Self> {
-        if priority < Self::TOP { Some(Self::at_most_top(priority)) } else { None }
+        if priority < Self::HIGH { Some(Self::of_amqp(priority)) } else { None }
     }
 
-    /// The same up to 10, which stands for all higher ones too.
+    /// The same for any priority.
     #[doc(hidden)]
     #[must_use]
-    pub const fn at_most_top(priority: u8) -> Self {
-        Self(4 * if priority < Self::TOP { priority } else { Self::TOP })
+    pub const fn of_amqp(priority: u8) -> Self {
+        Self(4 * priority as u16)
     }
 
-    /// The band with a number that [`get`](Self::get) gave; `None` above 32.
+    /// The band with a number that [`get`](Self::get) gave; `None` above 767.
     #[must_use]
-    pub const fn stored(number: u8) -> Option<Self> {
-        let (priority, turn) = match number {
-            0..10 => (number, Turn::Arrival),
-            10..20 => (number - 10, Turn::Due),
-            20..30 => (number - 20, Turn::Key),
-            30 => (Self::TOP, Turn::Arrival),
-            31 => (Self::TOP, Turn::Due),
-            32 => (Self::TOP, Turn::Key),
+    pub const fn stored(number: u16) -> Option<Self> {
+        let (priority, nth) = match number {
+            0..30 => (number % 10, number / 10),
+            30..768 => (number / 3, number % 3),
             _ => return None,
         };
-        Some(Self(4 * priority).by(turn))
+        Some(Self(4 * priority).by([Turn::Arrival, Turn::Due, Turn::Key][nth as usize]))
     }
 
     /// All of them, the first in their order first.
     pub fn all() -> impl Iterator<Item = Self> {
         let turns = [Turn::Arrival, Turn::Key, Turn::Due];
-        (0..=Self::TOP).flat_map(move |priority| turns.map(|turn| Self(4 * priority).by(turn)))
+        (0..=u8::MAX).flat_map(move |priority| turns.map(|turn| Self::of_amqp(priority).by(turn)))
+    }
+
+    /// All bands of a queue, as keys of a map.
+    pub(crate) const fn of_queue(queue: QueueId) -> RangeInclusive<(QueueId, Self)> {
+        (queue, Self::FIRST)..=(queue, Self::LAST)
     }
 
     /// The number, as it is stored: the priority, and 10 more for messages with a delay, 20 for those with a fairness key or a tenant.
-    /// Priority 10 has 30, 31 and 32.
+    /// From priority 10 on it is three times the priority, and 1 or 2 more.
     #[must_use]
-    pub const fn get(self) -> u8 {
+    pub const fn get(self) -> u16 {
         let nth = match self.turn() {
             Turn::Arrival => 0,
             Turn::Due => 1,
             Turn::Key => 2,
         };
-        if self.priority() == Self::TOP { 30 + nth } else { self.priority() + 10 * nth }
+        let priority = self.0 / 4;
+        if self.priority() < Self::HIGH { priority + 10 * nth } else { 3 * priority + nth }
+    }
+
+    /// Appends that number, as all binary records have it.
+    #[inline]
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        put_varint(out, self.get().into());
+    }
+
+    /// Reads what [`put`](Self::put) wrote. Fails with the first byte, if there is one.
+    #[inline]
+    pub(crate) fn read(from: &mut Bytes<'_>) -> Result<Self, Option<u8>> {
+        let first = from.0.first().copied();
+        from.varint().and_then(Self::of_number).ok_or(first)
+    }
+
+    #[inline]
+    pub(crate) fn of_number(number: u64) -> Option<Self> {
+        Self::stored(number.try_into().ok()?)
     }
 
     /// The priority.
     #[must_use]
+    #[allow(clippy::cast_possible_truncation, reason = "it came from a byte")]
     pub const fn priority(self) -> u8 {
-        self.0 / 4
+        (self.0 / 4) as u8
     }
 
     /// As HTTP and scripts see it: at most 9, so that a client can publish a message again as it came.
     #[doc(hidden)]
     #[must_use]
     pub fn shown_priority(self) -> u8 {
-        self.priority().min(Self::TOP - 1)
+        self.priority().min(Self::HIGH - 1)
     }
 
     /// In which order its messages are delivered.
@@ -110,7 +133,7 @@ impl Band {
     /// The band of the same priority with this order.
     #[must_use]
     pub const fn by(self, turn: Turn) -> Self {
-        Self(4 * self.priority() + turn as u8)
+        Self(self.0 / 4 * 4 + turn as u16)
     }
 }
 
@@ -120,9 +143,8 @@ mod tests {
 
     #[test]
     fn bands_are_ordered_by_priority() {
-        let mut all: Vec<_> = (0..=255).filter_map(Band::stored).collect();
-        assert_eq!(all.len(), Band::ALL);
-        assert!(all.iter().map(|band| band.get()).eq(0..33));
+        let mut all: Vec<_> = (0..=u16::MAX).filter_map(Band::stored).collect();
+        assert!(all.iter().map(|band| band.get()).eq(0..768));
         all.sort();
         assert_eq!(all, Band::all().collect::<Vec<_>>());
         assert_eq!(all.last(), Some(&Band::LAST));
@@ -130,7 +152,7 @@ mod tests {
         assert!(priorities.is_sorted());
         for band in all {
             assert_eq!(band.by(band.turn()), band);
-            assert_eq!(band.by(Turn::Arrival), Band::at_most_top(band.priority()));
+            assert_eq!(band.by(Turn::Arrival), Band::of_amqp(band.priority()));
         }
     }
 }

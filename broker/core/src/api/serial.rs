@@ -29,13 +29,13 @@ as_text!(QueueName, ConsumerName);
 
 impl Serialize for Band {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_u8(self.get())
+        to.serialize_u16(self.get())
     }
 }
 
 impl<'de> Deserialize<'de> for Band {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Self::stored(u8::deserialize(from)?).ok_or_else(|| Error::custom("there is no such band"))
+        Self::stored(u16::deserialize(from)?).ok_or_else(|| Error::custom("there is no such band"))
     }
 }
 

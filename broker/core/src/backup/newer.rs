@@ -16,7 +16,9 @@ pub(super) fn set_aside(record: &Record) -> Option<Value> {
             ("queue", "/settings/webhook/set_by", vec!["/settings/webhook/remember_ms".to_owned()])
         }
         Record::Schedule(_) => ("schedule", "/schedule/payer", Vec::new()),
-        Record::Message(message) if message.priority == Band::TOP => return Some(wrapped(message)),
+        Record::Message(message) if message.priority >= Band::HIGH => {
+            return Some(wrapped(message));
+        }
         Record::End(end) if end.counts.values().any(|of| of.top > 0) => {
             return Some(without_wrapped(end));
         }

@@ -230,7 +230,7 @@ pub struct End {
 pub struct Count {
     pub messages: u64,
     pub results: u64,
-    /// Those of the messages that have priority 10.
+    /// Those of the messages that have priority 10 or above.
     #[serde(default, skip_serializing_if = "is_default")]
     pub top: u64,
 }
@@ -238,12 +238,8 @@ pub struct Count {
 impl Count {
     pub(crate) fn add_message(&mut self, message: &Message) {
         self.messages += 1;
-        self.top += u64::from(message.priority == Band::TOP);
+        self.top += u64::from(message.priority >= Band::HIGH);
     }
-}
-
-fn band(priority: u8) -> Option<Band> {
-    (priority <= Band::TOP).then(|| Band::at_most_top(priority))
 }
 
 impl Message {
@@ -289,12 +285,12 @@ impl Message {
         }
     }
 
-    /// The lane that it goes to. None for a priority that does not exist.
+    /// The lane that it goes to.
     #[must_use]
-    pub fn lane(&self) -> Option<Band> {
+    pub fn lane(&self) -> Band {
         let has_key = self.fairness_key.is_some() || self.tenant.is_some();
         let turn = if has_key { Turn::Key } else { Turn::Arrival };
-        Some(band(self.priority)?.by(if self.delay_ms > 0 { Turn::Due } else { turn }))
+        Band::of_amqp(self.priority).by(if self.delay_ms > 0 { Turn::Due } else { turn })
     }
 
     /// Whether its time to live is over by then. A dead message stays.
@@ -319,7 +315,7 @@ impl Message {
         if errors.flatten().any(|error| !(1..=ERROR_MAX).contains(&error.len())) {
             return Err(invalid(&format_args!("an error has 1 to {ERROR_MAX} bytes")));
         }
-        let priority = band(self.priority).filter(|_| (1..ID_MAX).contains(&id));
+        let priority = (1..ID_MAX).contains(&id).then(|| Band::of_amqp(self.priority));
         let letter = |Origin { queue, id, reason, attempts, error }| {
             // No queue has this number. The old one may be another queue's here.
             DeadLetter { queue: QueueId(0), name: queue, seq: Seq(id), reason, attempts, error }

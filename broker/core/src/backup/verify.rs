@@ -145,7 +145,7 @@ impl Checker {
             }
             Record::Message(message) => {
                 let seen = self.queue(&message.queue)?;
-                let lane = message.lane().ok_or("a priority is out of range")?;
+                let lane = message.lane();
                 let last = seen.last_ids.insert(lane, message.id).unwrap_or(0);
                 if message.id <= last || message.id >= seen.next_id {
                     return Err("the id of a message is out of order");

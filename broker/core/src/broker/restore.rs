@@ -2,7 +2,7 @@
 
 use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
-use crate::api::{Fault, Feature, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
+use crate::api::{Band, Fault, Feature, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -215,15 +215,14 @@ impl Broker {
         }) {
             return Err(invalid("all messages must be of one lane, and in order"));
         }
-        if batch
-            .messages
-            .iter()
-            .any(|(of, _)| of.content.priority.priority() == crate::api::Band::TOP)
-            && !self.has(Feature::AmqpArguments).await
-        {
-            return Err(invalid(
-                "a message can have priority 10 only when all nodes of the cluster are upgraded",
-            ));
+        let priority =
+            batch.messages.first().map_or(0, |(first, _)| first.content.priority.priority());
+        let needs =
+            if priority > Band::HIGH { Feature::HighPriorities } else { Feature::AmqpArguments };
+        if priority >= Band::HIGH && !self.has(needs).await {
+            return Err(invalid(format!(
+                "a message can have priority {priority} only when all nodes of the cluster are upgraded"
+            )));
         }
         if batch.messages.iter().any(|(of, _)| self.is_large_message(&of.content)) {
             self.check_reads_parts().await?;

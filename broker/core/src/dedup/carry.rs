@@ -15,7 +15,8 @@ pub const RECORD_MAX: usize = 32 << 10;
 /// Version and stamp.
 const HEAD_LEN: usize = 1 + 24;
 pub(crate) const ENTRY_LEN: usize = 16 + 8 + 8 + 8 + 4 + 1 + 8 + 8;
-const ENTRIES_MAX: usize = (RECORD_MAX - HEAD_LEN) / ENTRY_LEN;
+/// The lane of a high priority takes one byte more.
+const ENTRIES_MAX: usize = (RECORD_MAX - HEAD_LEN) / (ENTRY_LEN + 1);
 
 /// An entry on its way to the dedup log, or from there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +79,7 @@ fn encode_one(at: &Stamp, marks: &[CarriedEntry]) -> Vec<u8> {
         out.extend(mark.content.to_le_bytes());
         out.extend(mark.seq.0.to_le_bytes());
         out.extend(mark.bytes.to_le_bytes());
-        out.push(mark.place.band.get());
+        mark.place.band.put(&mut out);
         out.extend(mark.place.offset.0.to_le_bytes());
         out.extend(age_ms.to_le_bytes());
     }
@@ -98,8 +99,7 @@ pub fn decode(payload: &[u8]) -> Result<CarriedEntries, BadEntries> {
     let at = stamp(&mut bytes).ok_or(BadEntries::Length)?;
     let mut marks = Vec::with_capacity(bytes.0.len() / ENTRY_LEN);
     while !bytes.is_empty() {
-        let (mark, band) = mark(&mut bytes).ok_or(BadEntries::Length)?;
-        marks.push(mark.ok_or(BadEntries::Band(band))?);
+        marks.push(mark(&mut bytes).ok_or(BadEntries::Length)?.map_err(BadEntries::Band)?);
     }
     Ok(CarriedEntries { at, marks })
 }
@@ -108,15 +108,14 @@ fn stamp(bytes: &mut Bytes<'_>) -> Option<Stamp> {
     Some(Stamp { boot: bytes.u64()?, boot_ms: bytes.u64()?, wall_ms: bytes.u64()? })
 }
 
-/// An entry, or none where its band is none; and that band.
-fn mark(bytes: &mut Bytes<'_>) -> Option<(Option<CarriedEntry>, u8)> {
+/// An entry, or the first byte of a band that is none.
+fn mark(bytes: &mut Bytes<'_>) -> Option<Result<CarriedEntry, u8>> {
     let id = u128::from_le_bytes(bytes.array()?);
     let queue = QueueId(bytes.u64()?);
     let (content, seq, len) = (bytes.u64()?, Seq(bytes.u64()?), bytes.u32()?);
-    let (band, offset, age_ms) = (bytes.u8()?, Offset(bytes.u64()?), bytes.u64()?);
-    let mark = Band::stored(band).map(|found| {
-        let place = Place { band: found, offset };
+    let (band, offset, age_ms) = (Band::read(bytes), Offset(bytes.u64()?), bytes.u64()?);
+    Some(band.map_err(Option::unwrap_or_default).map(|band| {
+        let place = Place { band, offset };
         CarriedEntry { id, queue, mark: DedupEntry { content, seq, bytes: len, place }, age_ms }
-    });
-    Some((mark, band))
+    }))
 }

@@ -7,7 +7,8 @@ use plimsoll::Offset;
 
 /// Its first byte. It is no version of a record of entries.
 const KIND: u8 = 0x80;
-const ITEM_LEN: usize = 8 + 1 + 8;
+/// At most.
+const ITEM_LEN: usize = 8 + 2 + 8;
 
 /// A log, and the offset before which its keys are saved.
 pub(crate) type Saved = ((QueueId, Band), Offset);
@@ -17,7 +18,7 @@ pub(crate) fn encode(all: &[Saved]) -> impl Iterator<Item = Vec<u8>> {
         let mut out = vec![KIND];
         for ((queue, band), before) in some {
             out.extend(queue.0.to_le_bytes());
-            out.push(band.get());
+            band.put(&mut out);
             out.extend(before.0.to_le_bytes());
         }
         out
@@ -28,7 +29,7 @@ pub(crate) fn encode(all: &[Saved]) -> impl Iterator<Item = Vec<u8>> {
 pub(crate) fn decode(payload: &[u8]) -> Option<Vec<Saved>> {
     let (mut rest, mut all) = (Bytes(payload.strip_prefix(&[KIND])?), Vec::new());
     while !rest.is_empty() {
-        all.push(((QueueId(rest.u64()?), Band::stored(rest.u8()?)?), Offset(rest.u64()?)));
+        all.push(((QueueId(rest.u64()?), Band::read(&mut rest).ok()?), Offset(rest.u64()?)));
     }
     Some(all)
 }
@@ -46,7 +47,7 @@ mod tests {
             prop_assert!(records.iter().all(|record| record.len() <= RECORD_MAX));
             prop_assert_eq!(Vec::from_iter(records.iter().flat_map(|of| decode(of).unwrap())), all);
             let any = [&[KIND], &rest[..]].concat();
-            prop_assert!(decode(&any).is_none_or(|read| read.len() * ITEM_LEN == rest.len()));
+            prop_assert!(decode(&any).is_none_or(|read| encode(&read).flat_map(|record| record.into_iter().skip(1)).eq(rest)));
         }
     }
 }

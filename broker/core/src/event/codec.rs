@@ -101,7 +101,7 @@ pub fn encode(event: &Event, out: &mut Vec<u8>) {
             wire::put_number(out, next_seq.0);
             out.push(u8::from(*dead));
             wire::put_list(out, ends, |out, (band, end, total)| {
-                out.push(band.get());
+                band.put(out);
                 wire::put_number(out, end.0);
                 wire::put_number(out, *total);
             });
@@ -268,7 +268,7 @@ struct Before {
 
 impl Before {
     fn put(&mut self, out: &mut Vec<u8>, id: &DeliveryId) {
-        out.push(id.place.band.get());
+        id.place.band.put(out);
         wire::put_step(out, self.offset, id.place.offset.0);
         wire::put_step(out, self.seq, id.seq.0);
         wire::put_number(out, u64::from(id.attempt));
@@ -300,7 +300,7 @@ pub(crate) fn put_transfer(
 fn put_target(out: &mut Vec<u8>, to: QueueId, ends: &[(Band, Offset)]) {
     wire::put_number(out, to.0);
     wire::put_list(out, ends, |out, (band, end)| {
-        out.push(band.get());
+        band.put(out);
         wire::put_number(out, end.0);
     });
 }
@@ -343,13 +343,8 @@ fn ends(from: &mut Reader<'_>) -> Result<Vec<(Band, Offset, u64)>, BadEvent> {
     from.list(PURGED_LEAST, |from| Ok((band(from)?, Offset(from.number()?), from.number()?)))
 }
 
-pub(crate) fn put_band(out: &mut Vec<u8>, band: Band) {
-    out.push(band.get());
-}
-
 pub(crate) fn band(from: &mut Reader<'_>) -> Result<Band, BadEvent> {
-    let byte = from.byte()?;
-    Band::stored(byte).ok_or_else(|| from.bad("no band"))
+    Band::of_number(from.number()?).ok_or_else(|| from.bad("no band"))
 }
 
 pub(super) fn put_stamp(out: &mut Vec<u8>, at: &Stamp) {

@@ -37,7 +37,7 @@ fn throttle_events() -> impl Strategy<Value = ThrottleEvent> {
 }
 
 fn band(band: u8) -> Band {
-    Band::stored(band).unwrap()
+    Band::stored(band.into()).unwrap()
 }
 
 fn id(band_: u8, offset: u64, seq: u64, attempt: u32) -> DeliveryId {

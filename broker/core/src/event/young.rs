@@ -47,7 +47,7 @@ pub enum YoungEntry {
 fn put_front(out: &mut Vec<u8>, kind: u8, queue: QueueId, place: Place, millis: u64) {
     out.push(kind);
     wire::put_number(out, queue.0);
-    out.push(place.band.get());
+    place.band.put(out);
     wire::put_number(out, place.offset.0);
     wire::put_number(out, millis);
 }
@@ -92,7 +92,8 @@ impl YoungEntry {
             return Ok(Self::Oldest(Offset(from.number()?)));
         }
         let queue = QueueId(from.number()?);
-        let band = Band::stored(from.byte()?).ok_or_else(|| from.bad("there is no such band"))?;
+        let band =
+            Band::of_number(from.number()?).ok_or_else(|| from.bad("there is no such band"))?;
         let (offset, millis) = (Offset(from.number()?), from.number()?);
         if offset.0 > u64::MAX / 2 {
             return Err(from.bad("the offset is too large"));

@@ -33,7 +33,7 @@ use std::time::Duration;
 /// The first byte of a message's headers.
 pub const VERSION: u8 = 1;
 
-/// The length of what comes before the fields.
+/// The length of what comes before the fields. From priority 43 on it may be one byte more.
 pub const HEAD_LEN: usize = 18;
 
 /// The delay until the time in a header; 0 if there is none, or it has passed.
@@ -116,7 +116,8 @@ pub fn stub(head: &MessageHead) -> Vec<u8> {
 /// [`check`] lets pass takes at most 65,535 bytes, the most that a record's headers may have.
 pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8>) {
     out.reserve(HEAD_LEN + content.headers_size() + 8 * (content.headers.len() + 3));
-    out.extend([VERSION, head.band.get()]);
+    out.push(VERSION);
+    head.band.put(out);
     out.extend(head.seq.0.to_le_bytes());
     out.extend(head.total.to_le_bytes());
     let texts = [
@@ -265,10 +266,10 @@ fn split(headers: &[u8]) -> Result<(MessageHead, Fields<'_>), BadMessage> {
     if version != VERSION && version != large::VERSION {
         return Err(BadMessage::Version(version));
     }
-    let band = bytes.u8().ok_or(BadMessage::Short)?;
+    let band = Band::read(&mut bytes);
     let seq = Seq(bytes.u64().ok_or(BadMessage::Short)?);
     let total = bytes.u64().ok_or(BadMessage::Short)?;
-    let band = Band::stored(band).ok_or(BadMessage::Band(band))?;
+    let band = band.map_err(|first| first.map_or(BadMessage::Short, BadMessage::Band))?;
     Ok((MessageHead { seq, band, total }, Fields::new(bytes)))
 }
 

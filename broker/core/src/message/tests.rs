@@ -222,9 +222,8 @@ fn what_is_no_message_is_an_error() {
     other[0] = 2;
     assert_eq!(decode_head(&other), Err(BadMessage::Version(2)));
     assert_eq!(decode_head(&[2]), Err(BadMessage::Version(2)));
-    other = FRONT;
-    other[1] = 33;
-    assert_eq!(decode_head(&other), Err(BadMessage::Band(33)));
+    let no_lane = [&[1, 0x80, 6], &FRONT[2..]].concat();
+    assert_eq!(decode_head(&no_lane), Err(BadMessage::Band(0x80)));
     for len in 0..HEAD_LEN {
         assert_eq!(decode_head(&FRONT[..len]), Err(BadMessage::Short));
     }
@@ -311,7 +310,7 @@ fn any_message() -> impl Strategy<Value = NewMessage> {
 }
 
 fn any_head() -> impl Strategy<Value = MessageHead> {
-    (any::<u64>(), 0_u8..33, any::<u64>()).prop_map(|(seq, band, total)| MessageHead {
+    (any::<u64>(), 0_u16..768, any::<u64>()).prop_map(|(seq, band, total)| MessageHead {
         seq: Seq(seq),
         band: Band::stored(band).unwrap(),
         total,

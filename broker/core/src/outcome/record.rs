@@ -30,7 +30,7 @@ struct Head {
     error: Option<String>,
     /// The lane and the offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    place: Option<(u8, u64)>,
+    place: Option<(u16, u64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     excerpt: Option<Arc<Excerpt>>,
 }

@@ -9,7 +9,7 @@ use crate::api::Band;
 use crate::throttle::ByHash;
 use plimsoll::Offset;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a delivery of weight 1 moves a tag. All weights up to 16 divide it.
 const TURN: u64 = 720_720;
@@ -39,8 +39,8 @@ impl Tier {
     }
 
     /// Only new messages take turns, and each priority does so by itself.
-    fn clock(self) -> Option<usize> {
-        (self.1 == Stage::New).then_some(usize::from(self.0.0))
+    fn clock(self) -> Option<u8> {
+        (self.1 == Stage::New).then_some(self.0.0)
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) struct Lines {
     turns: BTreeSet<Turn>,
     seats: BTreeSet<Seat>,
     /// For each priority the highest tag that was served.
-    clocks: [u64; Band::TOP as usize + 1],
+    clocks: BTreeMap<u8, u64>,
 }
 
 impl Lines {
@@ -103,7 +103,9 @@ impl Lines {
             if let Some((tenant, _)) = tenant {
                 *self.tenants.entry(tenant).or_default() += u64::from(new.weight);
             }
-            let tag = tier.clock().map_or(0, |clock| self.clocks[clock] + new.step(&self.tenants));
+            let tag = tier
+                .clock()
+                .map_or(0, |clock| self.clocks.get(&clock).unwrap_or(&0) + new.step(&self.tenants));
             Flow { tag, ..new }
         };
         self.flows.get_or_insert_with(flow, new).classes += 1;
@@ -134,8 +136,9 @@ impl Lines {
             && let Some(of) = self.flows.get_mut(flow)
             && let Some(clock) = of.tier.clock()
         {
-            self.clocks[clock] = self.clocks[clock].max(of.tag);
-            of.tag = self.clocks[clock] + of.step(&self.tenants);
+            let clock = self.clocks.entry(clock).or_default();
+            *clock = of.tag.max(*clock);
+            of.tag = *clock + of.step(&self.tenants);
         }
     }
 

@@ -19,7 +19,8 @@ impl Queue {
                 self.next_seq = self.next_seq.max(next_seq.0);
                 let consumer = consumer.as_ref().map(|name| self.index.share(name));
                 for item in items {
-                    let (band, bit) = (item.id.place.band, 1 << item.id.place.band.priority());
+                    let (band, bit) =
+                        (item.id.place.band, 1 << (item.id.place.band.priority() % 64));
                     let keyed = band.turn() == Turn::Key;
                     self.keyed_last = self.keyed_last & !bit | if keyed { bit } else { 0 };
                     self.deliver(item, at, *lease_ms, consumer.as_ref(), frame);

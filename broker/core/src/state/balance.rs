@@ -77,7 +77,7 @@ pub(crate) struct Reconciled(pub(crate) Vec<(Band, Range<Offset>)>);
 impl Reconciled {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         for (band, range) in &self.0 {
-            out.push(band.get());
+            band.put(out);
             wire::put_number(out, range.start.0);
             wire::put_number(out, range.end.0);
         }

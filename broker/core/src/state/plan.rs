@@ -78,7 +78,7 @@ impl Queue {
             let again = self.before_turns(band).chain(self.before_turns(due));
             let again = again.chain(self.in_turn(due)).chain(self.before_turns(keyed));
             self.plan_redeliveries(again, &mut left, &mut plan);
-            let keyed_last = self.keyed_last & (1 << band.priority()) != 0;
+            let keyed_last = self.keyed_last & (1 << (band.priority() % 64)) != 0;
             for band in if keyed_last { [band, keyed] } else { [keyed, band] } {
                 if band == keyed {
                     self.plan_redeliveries(self.in_turn(keyed), &mut left, &mut plan);

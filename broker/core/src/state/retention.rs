@@ -81,7 +81,7 @@ impl Queue {
         let encode = |some: &[(Place, u64)]| {
             let (mut out, mut before) = (Vec::new(), (0, 0));
             for &(place, at_ms) in some {
-                out.push(place.band.get());
+                place.band.put(&mut out);
                 wire::put_step(&mut out, before.0, place.offset.0);
                 wire::put_step(&mut out, before.1, at_ms);
                 before = (place.offset.0, at_ms);

@@ -129,14 +129,15 @@ impl Shard {
             to.end_item();
             for (band, state) in queue.bands() {
                 to.item.push(BAND);
-                to.item.push(band.get());
+                band.put(&mut to.item);
                 wire::put_number(&mut to.item, state.cursor.0);
                 wire::put_number(&mut to.item, state.consumed);
                 to.end_item();
             }
             for (band, unordered) in &queue.unordered {
                 for (block, bits) in unordered.taken.blocks() {
-                    to.item.extend([TAKEN, band.get()]);
+                    to.item.push(TAKEN);
+                    band.put(&mut to.item);
                     wire::put_number(&mut to.item, block);
                     bits.iter().for_each(|word| wire::put_fixed(&mut to.item, *word));
                     to.end_item();
@@ -160,7 +161,7 @@ impl Shard {
             }
             for (place, at) in queue.relocated.iter().filter(|(place, _)| is_own(place)) {
                 to.item.push(RELOCATED);
-                to.item.push(place.band.get());
+                place.band.put(&mut to.item);
                 wire::put_number(&mut to.item, place.offset.0);
                 wire::put_number(&mut to.item, at.0);
                 to.end_item();
@@ -541,7 +542,7 @@ fn put_live(
     error: Option<&str>,
     before: (u64, u64),
 ) {
-    out.push(place.band.get());
+    place.band.put(out);
     wire::put_step(out, before.0, place.offset.0);
     wire::put_step(out, before.1, tracked.seq.0);
     wire::put_number(out, u64::from(tracked.bytes));

@@ -62,7 +62,7 @@ impl YoungReplay {
 
     /// The bands of a queue that have entries.
     pub(crate) fn bands(&self, queue: QueueId) -> Vec<Band> {
-        Band::all().filter(|band| self.bands.contains_key(&(queue, *band))).collect()
+        self.bands.range(Band::of_queue(queue)).map(|((_, band), _)| *band).collect()
     }
 
     /// The young messages of a band. `moved_to` is the end of its log if that is known, and `taken_to` the end of its deliveries.

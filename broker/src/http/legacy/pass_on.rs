@@ -321,7 +321,7 @@ fn frames_of(queue: &QueueName, messages: &[NewMessage]) -> Vec<u8> {
             idempotency_key: message.key.as_deref(),
             content_type: message.content_type.as_deref(),
             correlation_id: message.correlation_id.as_deref(),
-            priority: (message.priority != Band::DEFAULT).then(|| message.priority.get()),
+            priority: (message.priority != Band::DEFAULT).then(|| message.priority.priority()),
             ttl_ms: message.ttl_ms,
             delay_ms: Some(message.delay_ms).filter(|delay| *delay > 0),
             fairness_key: message.fairness_key.as_deref(),

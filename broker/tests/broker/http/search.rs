@@ -105,7 +105,7 @@ async fn a_message_is_found_in_every_state_by_each_of_its_parts_also_after_a_res
         served = served.again(|_| {}).await;
     }
     let long = format!("text={}", "x".repeat(1_025));
-    for wrong in ["state=running", "after=7", "after=33.1", "limit=0", "limit=1001", &long] {
+    for wrong in ["state=running", "after=7", "after=768.1", "limit=0", "limit=1001", &long] {
         let line = format!("GET /queue/jobs/search?{wrong}");
         served.ask_as("", &line, "").await.is(400, "INVALID_REQUEST");
     }

@@ -93,7 +93,8 @@ fn what_is_no_record_of_entries_is_an_error() {
         decode(&bytes).unwrap_err()
     };
     assert_eq!(changed(0, 2), BadEntries::Version(2));
-    assert_eq!(changed(25 + 44, 33), BadEntries::Band(33));
+    let no_lane = [&bytes[..25 + 44], &[0x80, 6], &bytes[25 + 45..]].concat();
+    assert_eq!(decode(&no_lane), Err(BadEntries::Band(0x80)));
     assert_eq!(decode(&[&bytes[..], &[0]].concat()), Err(BadEntries::Length));
 }
 

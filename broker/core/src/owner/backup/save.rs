@@ -28,6 +28,10 @@ pub(super) fn begin_cut(
     now: Stamp,
 ) -> Cut {
     results.retain(|of| of.place.is_none_or(|place| state.is_finished(place)));
+    // Nodes of earlier versions know only the low ones, and free those that a cut does not name.
+    let low = Band::all().take_while(|band| band.priority() <= Band::HIGH);
+    let bands =
+        low.chain(state.bands().map(|(band, _)| band).filter(|band| band.priority() > Band::HIGH));
     let held_ms = state.held_ms(|| now);
     let record = backup::Queue {
         name: runtime.meta.name.clone(),
@@ -43,7 +47,7 @@ pub(super) fn begin_cut(
         pages: state.pages().closed().cloned().collect(),
         at_ms: now.wall_ms,
         schedules: Vec::new(),
-        bands: Band::all().map(|band| (band, state.floor(band).0..u64::MAX)).collect(),
+        bands: bands.map(|band| (band, state.floor(band).0..u64::MAX)).collect(),
         side_floor: state.side_floor().map_or(u64::MAX, |first| first.0),
         results: results.into_iter().map(|of| (of.saved(&record.name), of.result)).collect(),
         record,

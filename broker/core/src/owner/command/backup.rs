@@ -7,6 +7,8 @@ use crate::logs::Store;
 use crate::outcome::Entry;
 use crate::state::Unfinished;
 use crate::state::pages::Summary;
+use crate::task::lock;
+use crate::tree::CollectTree;
 use plimsoll::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -44,8 +46,8 @@ pub(crate) type Pins = Mutex<BTreeMap<QueueId, Arc<Pin>>>;
 /// Keeps a queue's records for a backup, until it is dropped. A new one keeps all.
 #[derive(Debug, Default)]
 pub(crate) struct Pin {
-    /// From where on each band is kept, by its number, and the side log.
-    floors: [[AtomicU64; 3]; Band::ALL / 3],
+    /// From where on these bands are kept, and all others.
+    floors: Mutex<(BTreeMap<Band, u64>, u64)>,
     side_floor: AtomicU64,
     /// The owner sets it while it could free space, but for this.
     pub(crate) keeps_space: AtomicBool,
@@ -53,7 +55,8 @@ pub(crate) struct Pin {
 
 impl Pin {
     pub(in crate::owner) fn floor(&self, band: Band) -> Offset {
-        Offset(self.floors.as_flattened()[usize::from(band.get())].load(Ordering::Acquire))
+        let (floors, others) = &*lock(&self.floors);
+        Offset(*floors.get(&band).unwrap_or(others))
     }
 
     pub(in crate::owner) fn side_floor(&self) -> Offset {
@@ -62,9 +65,14 @@ impl Pin {
 
     /// Lets go of what a reader at this bookmark does not need.
     pub(crate) fn advance(&self, cut: &Cut, at: &Bookmark) {
-        for band in Band::all() {
-            let floor = cut.left(at).find(|(of, _)| *of == band).map_or(u64::MAX, |of| of.1.start);
-            self.floors.as_flattened()[usize::from(band.get())].fetch_max(floor, Ordering::Release);
+        let (floors, others) = &mut *lock(&self.floors);
+        let left = cut
+            .left(at)
+            .map(|(band, range)| (band, range.start.max(*floors.get(&band).unwrap_or(others))));
+        *floors = left.collect_tree();
+        // Until the cut has its ends, any band may get messages.
+        if cut.bands.iter().all(|(_, range)| range.end < u64::MAX) {
+            *others = u64::MAX;
         }
         self.side_floor.store(cut.side_floor, Ordering::Release);
         self.keeps_space.store(false, Ordering::Relaxed);

@@ -107,7 +107,7 @@ pub(crate) struct Page {
 pub(crate) struct Expected {
     from: u64,
     to: u64,
-    ends: Vec<(u8, u64)>,
+    ends: Vec<(u16, u64)>,
 }
 
 impl Expected {
@@ -130,7 +130,7 @@ impl Expected {
     }
 
     pub(crate) fn ends(&self) -> Ends {
-        let end = |(band, end): &(u8, u64)| Some((Band::stored(*band)?, Offset(*end)));
+        let end = |(band, end): &(u16, u64)| Some((Band::stored(*band)?, Offset(*end)));
         self.ends.iter().filter_map(end).collect()
     }
 }

@@ -147,7 +147,8 @@ pub(crate) fn load(
     let (snapshot_at, from) = (whole.unwrap_or_default(), whole.unwrap_or(events.head()));
     let (mut needed, entries) =
         (Needed::new(&high_water.files.memory), forecast(&events, from, &ids, time)?);
-    let logs = present.iter().filter(|(id, _)| ids.contains(id)).count();
+    let lanes = BTreeSet::from_iter(present.iter().copied().filter(|(id, _)| ids.contains(id)));
+    let logs = lanes.len();
     needed.add(entries + QUEUE * ids.len() as u64 + LOG * logs as u64);
     if !needed.fits() {
         return Err(LoadError::Memory(needed.into()));
@@ -181,7 +182,7 @@ pub(crate) fn load(
         runtime.has_groups |= state.queue(id).is_some_and(state::Queue::has_groups);
         let mut next = state.queue(id).map_or(first, state::Queue::next_seq).max(first);
         // Each band that was ever published to has a log.
-        let there = || Band::all().filter(|band| present.contains(&(id, *band)));
+        let there = || lanes.range(Band::of_queue(id)).map(|(_, band)| *band);
         let newer = newer.or_else(|| state.is_newer(id).then(|| NEWER_EVENTS.to_owned()));
         if newer.is_some() {
             state.still(id);

@@ -276,7 +276,7 @@ pub(super) struct Flights<T> {
 #[derive(Debug)]
 struct Flight<T> {
     number: u64,
-    /// A bit for each band.
+    /// A bit for each band. Those that share one wait for each other, which does no harm.
     bands: u64,
     back: Option<T>,
 }
@@ -291,7 +291,7 @@ impl<T> Flights<T> {
     /// Something is on its way into the logs of these bands. Gives its number.
     pub(super) fn begin(&mut self, bands: impl Iterator<Item = Band>) -> u64 {
         self.last += 1;
-        let bands = bands.fold(0, |all, band| all | 1 << band.get());
+        let bands = bands.fold(0, |all, band| all | 1 << (band.get() % 64));
         self.all.push_back(Flight { number: self.last, bands, back: None });
         self.last
     }

@@ -74,9 +74,7 @@ impl Truncation {
     }
 
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
-        for band in Band::all() {
-            self.logs.remove(&(queue, band));
-        }
+        self.logs.extract_if(Band::of_queue(queue), |_, _| true).for_each(drop);
     }
 
     /// While space runs short the engine seals large files, which can then be freed though nothing has happened in their queues.

@@ -4,19 +4,28 @@ use crate::api::{Band, QueueId};
 use crate::event::{DeliveryId, Event, Place};
 use crate::message::decode_head;
 use crate::state::pages::{self, Row};
+use crate::wire::Bytes;
 use plimsoll::{Offset, Record};
 
-/// What stands before the payload of a copy: queue, band, offset, and when it was published.
-const HEAD_LEN: usize = 25;
+/// The most bytes before the payload of a copy: queue, band, offset, and when it was published.
+const HEAD_MAX: usize = 26;
 
 pub(crate) fn wrap_relocated(queue: QueueId, place: Place, record: &Record) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(HEAD_LEN + record.payload.len());
+    let mut payload = Vec::with_capacity(HEAD_MAX + record.payload.len());
     payload.extend(queue.0.to_le_bytes());
-    payload.push(place.band.get());
+    place.band.put(&mut payload);
     payload.extend(place.offset.0.to_le_bytes());
     payload.extend(record.millis.to_le_bytes());
     payload.extend(&record.payload);
     payload
+}
+
+/// What stands before the payload of a copy, and its length.
+fn split(payload: &[u8]) -> Option<(QueueId, Place, u64, usize)> {
+    let mut bytes = Bytes(payload);
+    let (queue, band) = (QueueId(bytes.u64()?), Band::read(&mut bytes).ok()?);
+    let (offset, millis) = (Offset(bytes.u64()?), bytes.u64()?);
+    Some((queue, Place { band, offset }, millis, payload.len() - bytes.0.len()))
 }
 
 /// A page's record has no headers, and begins with its queue.
@@ -31,24 +40,16 @@ pub(crate) fn unwrap_page(queue: QueueId, record: &Record) -> Option<Vec<Row>> {
 
 /// The event that says where this copy is.
 pub(crate) fn relocation_event(copy: &Record) -> Option<Event> {
-    let number = |at: usize| Some(u64::from_le_bytes(*copy.payload.get(at..)?.first_chunk()?));
-    let place = Place { band: Band::stored(*copy.payload.get(8)?)?, offset: Offset(number(9)?) };
+    let (queue, place, ..) = split(&copy.payload)?;
     let items = vec![DeliveryId { seq: decode_head(&copy.headers).ok()?.seq, place, attempt: 0 }];
-    Some(Event::SetAside { queue: QueueId(number(0)?), first: copy.offset, items })
+    Some(Event::SetAside { queue, first: copy.offset, items })
 }
 
 /// The record as it was in its queue's log, if the copy is of that place.
 pub(crate) fn unwrap_relocated(queue: QueueId, place: Place, mut record: Record) -> Option<Record> {
-    let want = {
-        let mut head = Vec::with_capacity(HEAD_LEN);
-        head.extend(queue.0.to_le_bytes());
-        head.push(place.band.get());
-        head.extend(place.offset.0.to_le_bytes());
-        head
-    };
-    let millis = record.payload.get(want.len()..HEAD_LEN)?.try_into().ok()?;
-    record.payload.starts_with(&want).then(|| {
-        record.payload.drain(..HEAD_LEN);
-        Record { offset: place.offset, millis: u64::from_le_bytes(millis), ..record }
+    let (of_queue, of_place, millis, len) = split(&record.payload)?;
+    ((of_queue, of_place) == (queue, place)).then(|| {
+        record.payload.drain(..len);
+        Record { offset: place.offset, millis, ..record }
     })
 }

@@ -81,7 +81,7 @@ impl Unmoved {
     }
 
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
-        Band::all().for_each(|band| drop(self.bands.remove(&(queue, band))));
+        self.bands.extract_if(Band::of_queue(queue), |_, _| true).for_each(drop);
     }
 
     /// The shard's log has failed: other shards must not wait for it.

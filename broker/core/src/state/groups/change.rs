@@ -130,7 +130,7 @@ impl Change {
                 out.push(1);
                 let mut before = (0, 0);
                 for (first, run) in runs {
-                    out.push(first.band.get());
+                    first.band.put(&mut out);
                     put_step(&mut out, before.0, first.offset.0);
                     put_step(&mut out, before.1, run.group.0);
                     put_count(&mut out, run.index);

@@ -40,7 +40,7 @@ pub(crate) fn encode(rows: &[Row]) -> Vec<u8> {
     let (mut out, mut before, mut last_error) = (Vec::new(), [0; 4], &None);
     for Row { place, relocated, entry, error } in rows {
         let State::Dead(reason) = entry.state else { continue };
-        codec::put_band(&mut out, place.band);
+        place.band.put(&mut out);
         let near = [place.offset.0, entry.seq.0, entry.first_ms, entry.at_ms];
         before.into_iter().zip(near).for_each(|(old, new)| wire::put_step(&mut out, old, new));
         for number in [entry.bytes, entry.attempts, entry.spent] {
@@ -185,12 +185,12 @@ impl Summary {
         put_span(&mut out, &self.seqs);
         put_span(&mut out, &self.died_ms);
         wire::put_list(&mut out, &self.lanes, |out, (band, offsets)| {
-            codec::put_band(out, *band);
+            band.put(out);
             put_span(out, offsets);
         });
         wire::put_list(&mut out, &self.keeps, |out, (log, first, bytes)| {
             out.push(log.is_some().into());
-            log.iter().for_each(|band| codec::put_band(out, *band));
+            log.iter().for_each(|band| band.put(out));
             wire::put_number(out, *first);
             wire::put_number(out, *bytes);
         });

@@ -236,7 +236,7 @@ impl Sender<'_> {
 
     async fn send(&mut self, frame: Frame<'_>) -> Result<(), Failure> {
         let of = match frame.record {
-            Some(Record::Message(message)) => (message.queue.clone(), message.lane()),
+            Some(Record::Message(message)) => (message.queue.clone(), Some(message.lane())),
             Some(Record::Result(outcome) | Record::Trace(outcome)) => (outcome.queue, None),
             Some(Record::Schedule(saved)) => (saved.queue, None),
             Some(Record::Deleted(deleted))

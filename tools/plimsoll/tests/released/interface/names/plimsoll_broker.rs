@@ -755,8 +755,6 @@ fn _1193<'s>(a: &'s plimsoll_broker::api::Audited) -> (&'s plimsoll_broker::api:
 fn _1194(a: plimsoll_broker::api::Audited) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + schemars::JsonSchema + serde::ser::Serialize + std::fmt::Debug + std::ops::Deref<Target = plimsoll_broker::api::AuditEntry> + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
 const _: () = { use plimsoll_broker_core::api::Band as _0; };
 const fn _1196(a0: u8) -> Option<plimsoll_broker::api::Band> { <plimsoll_broker::api::Band>::new(a0) }
-const fn _1197(a0: u8) -> Option<plimsoll_broker::api::Band> { <plimsoll_broker::api::Band>::stored(a0) }
-const fn _1198(a0: plimsoll_broker::api::Band) -> u8 { <plimsoll_broker::api::Band>::get(a0) }
 const fn _1199(a0: plimsoll_broker::api::Band) -> u8 { <plimsoll_broker::api::Band>::priority(a0) }
 const fn _1200(a0: plimsoll_broker::api::Band) -> plimsoll_broker::api::Turn { <plimsoll_broker::api::Band>::turn(a0) }
 const fn _1201(a0: plimsoll_broker::api::Band, a1: plimsoll_broker::api::Turn) -> plimsoll_broker::api::Band { <plimsoll_broker::api::Band>::by(a0, a1) }
@@ -2080,7 +2078,6 @@ fn _2523(a: plimsoll_broker::state::Frame) -> impl Clone + Copy + Eq + From<plim
 const _: () = { use plimsoll_broker_core::state::HANDOFF_MS as _0; };
 const _: () = { use plimsoll_broker_core::state::HAND_OFF_MS as _0; };
 const _: () = { use plimsoll_broker_core::state::Kept as _0; };
-fn _2527<'s>(a: &'s plimsoll_broker::state::Kept) -> (&'s plimsoll_broker::event::DeliveryId, &'s plimsoll::Offset, &'s u32,) { let plimsoll_broker::state::Kept { id: x0, at: x1, bytes: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
 fn _2528(a: plimsoll_broker::state::Kept) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
 const _: () = { use plimsoll_broker_core::state::Moving as _0; };
 fn _2530(a: plimsoll_broker::state::Moving) -> plimsoll_broker::state::Transfer { a }
