@@ -5,7 +5,8 @@ use super::Shard;
 use super::queue::{Dead, Queue};
 use super::withdraw::Stands;
 use crate::event::{DeliveryId, Event};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// How many texts a shard keeps, the latest ones, each of at most [`ERROR_MAX`](crate::event::ERROR_MAX) bytes: 4 MiB. The same
 /// said again at once counts once.
@@ -20,7 +21,9 @@ const OF_PAGE: u32 = 1 << 31;
 #[derive(Debug, Default)]
 pub(super) struct Errors {
     own: Texts,
-    of_pages: Texts,
+    /// Each is kept for as long as its page has the other end of the pointer.
+    of_pages: BTreeMap<u32, Arc<str>>,
+    last_of_page: u32,
 }
 
 impl Errors {
@@ -29,12 +32,21 @@ impl Errors {
         self.own.keep(text)
     }
 
-    pub(super) fn keep_of_page(&mut self, text: &str) -> u32 {
-        OF_PAGE | self.of_pages.keep(text)
+    /// The same for an open page, which has these texts.
+    pub(super) fn keep_of_page(&mut self, text: &str, texts: &mut Vec<Arc<str>>) -> u32 {
+        if texts.last().is_none_or(|last| **last != *text) {
+            texts.push(text.into());
+            self.last_of_page = OF_PAGE | self.last_of_page.wrapping_add(1);
+            self.of_pages.extend(texts.last().map(|new| (self.last_of_page, Arc::clone(new))));
+        }
+        self.last_of_page
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&str> {
-        if number < OF_PAGE { self.own.get(number) } else { self.of_pages.get(number - OF_PAGE) }
+        if number < OF_PAGE {
+            return self.own.get(number);
+        }
+        self.of_pages.get(&number).map(|text| &**text)
     }
 }
 
@@ -70,18 +82,22 @@ impl Texts {
 }
 
 impl Shard {
-    /// Forgets the oldest texts, until the others fit into so many bytes whatever their length.
-    pub(crate) fn trim_errors(&mut self, bytes: usize) {
+    /// Forgets the oldest texts, until so many are left.
+    pub(crate) fn trim_errors(&mut self, max: usize) {
         let own = &mut self.errors.own;
-        while own.texts.len() > bytes / crate::event::ERROR_MAX {
+        while own.texts.len() > max {
             own.texts.pop_front();
             own.gone += 1;
         }
     }
 
-    /// Call it only while no page is open.
-    pub(crate) fn forget_errors_of_pages(&mut self) {
-        self.errors.of_pages = Texts::default();
+    pub(crate) fn forget_errors_of_closed_pages(&mut self) {
+        self.errors.of_pages.retain(|_, text| Arc::strong_count(text) > 1);
+    }
+
+    /// How many texts it has ever kept.
+    pub(crate) fn errors_ever(&self) -> usize {
+        self.errors.own.gone as usize + self.errors.own.texts.len()
     }
 
     /// What the last consumer that said so said went wrong with a dead message.

@@ -22,6 +22,10 @@ const AGAIN: Duration = Duration::from_secs(5);
 pub(super) struct Paging {
     /// Queues that may have too many dead messages in memory.
     crowded: BTreeSet<QueueId>,
+    /// Those of them that are to keep none, because the shard will soon forget their errors.
+    flushed: BTreeSet<QueueId>,
+    /// How many error texts the shard had kept when it last looked for those.
+    errors: usize,
     /// The next turn goes on behind this one.
     last: Option<QueueId>,
     paused_until: Duration,
@@ -36,28 +40,34 @@ pub(crate) struct Written {
 }
 
 /// How many pages a queue has too many in memory. It keeps fewer when memory runs short.
-fn surplus(shard: &Shard<impl Sink>, queue: QueueId) -> usize {
+fn surplus(shard: &Shard<impl Sink>, queue: QueueId, keeps_none: bool) -> usize {
     let (dead, size) =
         (shard.state.queue(queue).map_or(0, |of| of.dead_in_memory()), bounds::page_messages());
-    if dead < size {
-        return 0;
+    if dead < size || keeps_none {
+        return dead / size;
     }
     dead.saturating_sub(shard.room_for_entries(queue, bounds::dead_in_memory())) / size
 }
 
-fn plan(shard: &Shard<impl Sink>, queue: QueueId) -> Vec<Vec<Row>> {
+fn plan(shard: &Shard<impl Sink>, queue: QueueId, keeps_none: bool) -> Vec<Vec<Row>> {
     let Some(state) = shard.state.queue(queue) else { return Vec::new() };
     // The parts of a large message are freed once it has no entry.
     let has_parts = shard.state.with_parts.contains(&queue);
     let fits = |dead: &Dead| !has_parts || dead.bytes as usize <= NEVER_LARGE;
-    let sizes = (surplus(shard, queue).min(APPEND_PAGES), bounds::page_messages());
+    let sizes = (surplus(shard, queue, keeps_none).min(APPEND_PAGES), bounds::page_messages());
     let pages = state.plan_pages(sizes, fits).into_iter();
     pages.map(|places| shard.state.rows(state, places.into_iter())).collect()
 }
 
 impl Paging {
     pub(super) fn note_changed(&mut self, shard: &Shard<impl Sink>, queues: &[QueueId]) {
-        self.crowded.extend(queues.iter().filter(|queue| surplus(shard, **queue) > 0));
+        self.crowded.extend(queues.iter().filter(|queue| surplus(shard, **queue, false) > 0));
+        if shard.state.errors_ever() > self.errors + shard.errors_max() / 4 {
+            self.errors = shard.state.errors_ever();
+            let all = shard.queues.keys().filter(|queue| surplus(shard, **queue, true) > 0);
+            self.flushed.extend(all);
+            self.crowded.extend(&self.flushed);
+        }
     }
 }
 
@@ -78,13 +88,14 @@ impl Reclaimer {
         let served = queues.partition_point(|queue| Some(*queue) <= paging.last);
         queues.rotate_left(served);
         for queue in queues {
-            let pages = plan(shard, queue);
+            let pages = plan(shard, queue, paging.flushed.contains(&queue));
             if !pages.is_empty() {
                 (paging.last, self.side.busy) = (Some(queue), true);
                 return append(shard, queue, pages);
             }
             paging.crowded.remove(&queue);
-            if surplus(shard, queue) > 0 {
+            paging.flushed.remove(&queue);
+            if surplus(shard, queue, false) > 0 {
                 // None of its dead messages can leave, and to find that out takes long.
                 paging.paused_until = now + EVERY;
             }

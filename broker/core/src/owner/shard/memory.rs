@@ -75,8 +75,13 @@ impl<D: Sink> Shard<D> {
     /// The same for what belongs to no queue.
     pub(crate) fn charge_own(&mut self) {
         self.memory.own.set(self.state.own_memory());
-        self.state.trim_errors(self.memory.account().part(128));
+        self.state.trim_errors(self.errors_max());
         self.dedup.charge();
+    }
+
+    /// How many error texts it keeps, whatever their length.
+    pub(crate) fn errors_max(&self) -> usize {
+        (self.memory.account().part(128) / crate::event::ERROR_MAX).min(crate::state::ERRORS_MAX)
     }
 
     /// How much of `wanted` a queue may add to one kind of its state.

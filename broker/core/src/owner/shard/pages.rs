@@ -105,8 +105,8 @@ impl<D: Sink> Shard<D> {
             self.state.queue_mut(queue).into_iter().for_each(|mut state| state.close_page(at));
             self.touched.insert(queue);
         }
-        if self.pages.open.is_empty() {
-            self.state.forget_errors_of_pages();
+        if surplus.max(idle) > 0 {
+            self.state.forget_errors_of_closed_pages();
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::api::{Band, DeadReason, QueueId, Seq};
 use crate::event::{DeliveryId, Place};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Those of one queue.
 #[derive(Debug, Default)]
@@ -22,7 +23,8 @@ pub(crate) struct Pages {
     all: BTreeMap<Offset, Summary>,
     /// Each page by the first offset that it needs of a log, with about how many bytes it needs there.
     keeps: BTreeMap<(Option<Band>, Offset, Offset), u64>,
-    open: BTreeMap<Offset, Vec<Place>>,
+    /// Each with the places of its messages, and their errors.
+    open: BTreeMap<Offset, (Vec<Place>, Vec<Arc<str>>)>,
     /// The entries of open pages. Snapshots leave them out.
     opened: BTreeMap<Place, Offset>,
     /// The messages of closed pages, and their bytes. Both wrap, because their terms may come from a disk.
@@ -161,7 +163,7 @@ impl Queue {
     }
 
     pub(crate) fn close_page(&mut self, at: Offset) {
-        let Some(places) = self.pages.open.remove(&at) else { return };
+        let Some((places, _)) = self.pages.open.remove(&at) else { return };
         for place in places {
             self.pages.opened.remove(&place);
             self.drop_entry(place);
@@ -240,17 +242,18 @@ impl Shard {
         if rows.len() as u64 != count || BTreeSet::from_iter(free).len() != rows.len() {
             return false;
         }
-        let places = queue.insert_rows(rows, |text| self.errors.keep_of_page(text));
+        let mut texts = Vec::new();
+        let places = queue.insert_rows(rows, |text| self.errors.keep_of_page(text, &mut texts));
         queue.pages.count_closed(count, bytes, u64::wrapping_sub);
         queue.pages.opened.extend(places.iter().map(|place| (*place, at)));
-        queue.pages.open.insert(at, places);
+        queue.pages.open.insert(at, (places, texts));
         true
     }
 
     /// The event that recalls an open page.
     pub(crate) fn plan_recall(&self, id: QueueId, at: Offset) -> Option<Change> {
         let queue = self.queue(id)?;
-        Some(Change::Recalled(at, self.rows(queue, queue.pages.open.get(&at)?.iter().copied())))
+        Some(Change::Recalled(at, self.rows(queue, queue.pages.open.get(&at)?.0.iter().copied())))
     }
 
     /// Applies an event. As any other, it changes nothing where it does not fit.
