@@ -230,6 +230,8 @@ async fn errors_outlast_the_few_that_a_small_memory_keeps() {
         futures_util::future::join_all(scene.take(256).await.into_iter().map(reject)).await;
         scene.pass(STEP).await;
     }
+    // This recalls all pages at once.
+    broker.redrive(queue, Some((1..=2_560).step_by(64).map(Seq).collect())).await.unwrap();
     let first = broker.dead(queue, None, 500).await.unwrap().dead;
     assert!(first.iter().all(|dead| dead.error == Some(dead.seq.to_string())));
 }

@@ -14,14 +14,14 @@ pub const ERRORS_MAX: usize = 16_384;
 
 const LOOKED_AT: usize = 16;
 
-/// Added to the number of a text that came from an open page.
+/// Added to the number of a text that came from a page.
 const OF_PAGE: u32 = 1 << 31;
 
-/// Those of open pages are apart, so that reading old errors does not displace the new ones.
+/// Those from pages are apart: they must not displace the new ones, nor be forgotten before they are in a page again.
 #[derive(Debug, Default)]
 pub(super) struct Errors {
     own: Texts,
-    /// Each is kept for as long as its page has the other end of the pointer.
+    /// Each is kept for as long as a queue has the other end of the pointer.
     of_pages: BTreeMap<u32, Arc<str>>,
     last_of_page: u32,
 }
@@ -32,14 +32,15 @@ impl Errors {
         self.own.keep(text)
     }
 
-    /// The same for an open page, which has these texts.
-    pub(super) fn keep_of_page(&mut self, text: &str, texts: &mut Vec<Arc<str>>) -> u32 {
-        if texts.last().is_none_or(|last| **last != *text) {
-            texts.push(text.into());
-            self.last_of_page = OF_PAGE | self.last_of_page.wrapping_add(1);
-            self.of_pages.extend(texts.last().map(|new| (self.last_of_page, Arc::clone(new))));
+    /// The same for a text from a page. It is kept until what this returns is dropped.
+    pub(super) fn keep_of_page(&mut self, text: &str) -> (u32, Arc<str>) {
+        if let Some(last) = self.of_pages.get(&self.last_of_page).filter(|last| ***last == *text) {
+            return (self.last_of_page, Arc::clone(last));
         }
-        self.last_of_page
+        self.last_of_page = OF_PAGE | self.last_of_page.wrapping_add(1);
+        let text = Arc::<str>::from(text);
+        self.of_pages.insert(self.last_of_page, Arc::clone(&text));
+        (self.last_of_page, text)
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&str> {
@@ -91,7 +92,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn forget_errors_of_closed_pages(&mut self) {
+    pub(crate) fn forget_unused_errors(&mut self) {
         self.errors.of_pages.retain(|_, text| Arc::strong_count(text) > 1);
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// A message that is in flight, waits for a retry, or is dead.
 pub(crate) const ENTRY: u64 = 320;
-/// What a copy in the side log adds to that, or a time for the retention.
+/// What a copy in the side log adds to that, a time for the retention, or an error from a page.
 const DETAIL: u64 = 96;
 /// A queue, and each of its logs.
 pub(crate) const QUEUE: u64 = 8 << 10;
@@ -50,7 +50,7 @@ impl Queue {
         // A message that was only relocated has an entry too, but it has not failed.
         let others = ENTRY * tracked.saturating_sub(entries)
             + of_backlog(&self.settings, Band::DEFAULT) * tracked
-            + DETAIL * (self.relocated.len() + self.seen.len()) as u64
+            + DETAIL * (self.relocated.len() + self.seen.len() + self.pages.errors.len()) as u64
             + PAGE * self.pages.len() as u64
             + SESSION * self.sets().len() as u64
             + LOG * self.bands.len().saturating_sub(1) as u64

@@ -371,6 +371,9 @@ impl Queue {
         let tracked = self.tracked.remove(&place)?;
         self.index.unlink(place, &tracked);
         self.relocated.remove(place);
+        if !self.pages.errors.is_empty() {
+            self.pages.errors.remove(&place);
+        }
         self.end_attempt(place);
         Some(tracked)
     }

@@ -91,6 +91,7 @@ impl Queue {
         if self.entry(id).is_some_and(|tracked| matches!(tracked.state, State::Dead(_))) {
             self.update(id.place, Tracked::redrive);
             self.seen.remove(&id.place);
+            self.pages.errors.remove(&id.place);
         }
     }
 

@@ -121,6 +121,7 @@ impl Reclaimer {
                 shard.change_pages(queue, &change);
             }
         }
+        shard.state.forget_unused_errors();
     }
 }
 

@@ -106,7 +106,7 @@ impl<D: Sink> Shard<D> {
             self.touched.insert(queue);
         }
         if surplus.max(idle) > 0 {
-            self.state.forget_errors_of_closed_pages();
+            self.state.forget_unused_errors();
         }
     }
 }

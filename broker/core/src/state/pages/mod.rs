@@ -8,6 +8,7 @@ mod record;
 pub(crate) use record::{Change, KIND, Row, Summary, decode, encode};
 
 use super::balance::Cause;
+use super::errors::Errors;
 use super::queue::How;
 use super::tracked::{State, Tracked};
 use super::{Dead, Frame, Kept, Queue, Shard};
@@ -23,8 +24,9 @@ pub(crate) struct Pages {
     all: BTreeMap<Offset, Summary>,
     /// Each page by the first offset that it needs of a log, with about how many bytes it needs there.
     keeps: BTreeMap<(Option<Band>, Offset, Offset), u64>,
-    /// Each with the places of its messages, and their errors.
-    open: BTreeMap<Offset, (Vec<Place>, Vec<Arc<str>>)>,
+    open: BTreeMap<Offset, Vec<Place>>,
+    /// The errors of entries that came from pages.
+    pub(super) errors: BTreeMap<Place, Arc<str>>,
     /// The entries of open pages. Snapshots leave them out.
     opened: BTreeMap<Place, Offset>,
     /// The messages of closed pages, and their bytes. Both wrap, because their terms may come from a disk.
@@ -149,12 +151,13 @@ impl Queue {
     }
 
     /// Gives entries to the rows that can have one, and says which places those are.
-    fn insert_rows(&mut self, rows: &[Row], mut keep_error: impl FnMut(&str) -> u32) -> Vec<Place> {
+    fn insert_rows(&mut self, rows: &[Row], errors: &mut Errors) -> Vec<Place> {
         let mut places = Vec::with_capacity(rows.len());
         for Row { place, relocated, entry, error } in rows {
             if self.is_finished(*place) {
-                let error = error.as_deref().map_or(0, &mut keep_error);
-                self.insert(*place, Tracked { error, ..entry.clone() });
+                let (error, text) = error.as_deref().map(|text| errors.keep_of_page(text)).unzip();
+                self.insert(*place, Tracked { error: error.unwrap_or(0), ..entry.clone() });
+                self.pages.errors.extend(text.map(|text| (*place, text)));
                 relocated.iter().for_each(|at| self.relocated.put(*place, *at));
                 places.push(*place);
             }
@@ -163,7 +166,7 @@ impl Queue {
     }
 
     pub(crate) fn close_page(&mut self, at: Offset) {
-        let Some((places, _)) = self.pages.open.remove(&at) else { return };
+        let Some(places) = self.pages.open.remove(&at) else { return };
         for place in places {
             self.pages.opened.remove(&place);
             self.drop_entry(place);
@@ -242,18 +245,17 @@ impl Shard {
         if rows.len() as u64 != count || BTreeSet::from_iter(free).len() != rows.len() {
             return false;
         }
-        let mut texts = Vec::new();
-        let places = queue.insert_rows(rows, |text| self.errors.keep_of_page(text, &mut texts));
+        let places = queue.insert_rows(rows, &mut self.errors);
         queue.pages.count_closed(count, bytes, u64::wrapping_sub);
         queue.pages.opened.extend(places.iter().map(|place| (*place, at)));
-        queue.pages.open.insert(at, (places, texts));
+        queue.pages.open.insert(at, places);
         true
     }
 
     /// The event that recalls an open page.
     pub(crate) fn plan_recall(&self, id: QueueId, at: Offset) -> Option<Change> {
         let queue = self.queue(id)?;
-        Some(Change::Recalled(at, self.rows(queue, queue.pages.open.get(&at)?.0.iter().copied())))
+        Some(Change::Recalled(at, self.rows(queue, queue.pages.open.get(&at)?.iter().copied())))
     }
 
     /// Applies an event. As any other, it changes nothing where it does not fit.
@@ -264,7 +266,7 @@ impl Shard {
             Change::Recalled(at, rows) => {
                 let missing = queue.balance().missing;
                 if queue.remove_page(*at).is_some() {
-                    queue.insert_rows(rows, |text| self.errors.keep(text));
+                    queue.insert_rows(rows, &mut self.errors);
                     queue.rebase(missing);
                     rows.iter().for_each(|row| self.buried.remove(id, row.seq()));
                 }
