@@ -68,15 +68,16 @@ class Shares(Memory):
         self.publish("q", 1)
         self.assertTrue(self.broker.ask("POST", "queue/q/receive", wait_ms=20_000)["messages"])
 
-    def test_expired_messages_wait_in_their_log_and_none_is_delivered_or_lost(self):
-        self.broker.ask("PUT", "queue/q", max_queue_depth=0, max_dead=0, message_ttl_ms=1, dead_letter_expired=True)
+    def test_more_messages_expire_than_memory_holds_and_none_is_delivered_or_lost(self):
+        self.broker.ask("PUT", "queue/q", max_queue_depth=0, message_ttl_ms=1, dead_letter_expired=True)
         self.publish("q", 28)
-        until(lambda: "share of the memory" in self.explain("q"), LONG)
         self.assertEqual(self.work("q", "ack")[0], [])
-        dead = self.counts("q")["dead"]
-        self.assertLessEqual(dead, SHARE)
-        self.broker.ask("POST", "queue/q/purge", only="dead")
-        until(lambda: self.counts("q")["dead"] == 28_000 - dead)
+        until(lambda: self.counts("q")["dead"] == 28_000, LONG)
+        # Redriven messages need their entries, so they go in several rounds.
+        done = self.broker.ask("POST", "queue/q/redrive", all=True)
+        self.assertIn(done["redriven"], range(SHARE // 2, SHARE + 1))
+        self.assertEqual(len(self.work("q", "ack")[0]), done["redriven"])
+        self.assertEqual(self.broker.ask("POST", "queue/q/redrive", all=True)["redriven"], 28_000 - done["redriven"])
 
     def test_queues_end_at_their_share_and_those_that_exist_work(self):
         with closing(self.broker.connect()) as link:
@@ -116,9 +117,9 @@ class Start(Memory):
     limit = "1GiB"
 
     def test_a_directory_that_is_too_large_names_its_need(self):
-        self.broker.ask("PUT", "queue/q", max_queue_depth=0, max_dead=0, message_ttl_ms=1, dead_letter_expired=True)
+        self.broker.ask("PUT", "queue/q", max_queue_depth=0)
         self.publish("q", 90)
-        until(lambda: self.counts("q")["dead"] == 90_000, LONG)
+        self.work("q", "nack", delay_ms=HOUR_MS)
         self.broker.program.process.terminate()
         self.broker.program.exit_code()
         flags = ["--data", self.broker.directory / "data", "--listen", "127.0.0.1:0", "--set=limits.memory.limit=32MiB"]
@@ -126,4 +127,4 @@ class Start(Memory):
         self.assertRegex(ended.stderr, r"need about (2[89]|3\d) MiB of memory, and the limit is 32 MiB")
         self.broker.program.close()
         self.broker.start()
-        self.assertEqual(self.counts("q")["dead"], 90_000)
+        self.assertEqual(self.counts("q")["delayed"], 90_000)

@@ -137,6 +137,10 @@ class Dead(Worked):
     def work(self, messages: list[Message]) -> None:
         self.finish(messages, "reject", **self.failure())
 
+    def is_done(self) -> bool:
+        # Twice as many as fit into the queue's share of the memory.
+        return self.count > self.limited.limit // 3 // 320
+
     def drain(self) -> None:
         self.client.ask("POST", f"queue/{self.queue}/purge", only="dead")
         super().drain()
@@ -144,7 +148,7 @@ class Dead(Worked):
 
 
 class Expired(Load):
-    """More messages expire than can be kept as dead."""
+    """More messages expire than memory has entries for."""
 
     def settings(self) -> Message:
         return {"message_ttl_ms": 1, "dead_letter_expired": True}

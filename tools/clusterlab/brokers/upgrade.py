@@ -132,6 +132,9 @@ async def upgrade(lab: Lab, earlier: str, seconds: float) -> None:
             await asyncio.sleep(0.5)
         users.works = False
     users.check_end()
+    for name in quiet:
+        max_dead = (await lab.ask(f"GET /api/v1/queue/{name}"))["settings"]["max_dead"]
+        assert max_dead == 0, f"{name} keeps the earlier default of max_dead: {max_dead}"
     for name, queues in throttled.items():
         stamps = [stamp for own in workers.values() for stamp in own.of(queues)]
         assert name != "quota" or not stamps, f"{len(stamps)} deliveries beyond a limit that was used up"
