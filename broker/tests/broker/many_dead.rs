@@ -219,6 +219,7 @@ async fn errors_outlast_the_few_that_a_small_memory_keeps() {
     let scene = Scene::with(json!({}), |options| options.node.limits.memory.limit = memory).await;
     scene.publish_all(numbered().take(2_560).collect()).await;
     let (broker, queue) = (&scene.broker, &scene.queue);
+    let (served, _) = serve(broker);
     for _ in 0..10 {
         let reject = async |one: Delivered| {
             let error = one.message.seq.to_string();
@@ -228,7 +229,8 @@ async fn errors_outlast_the_few_that_a_small_memory_keeps() {
                 .unwrap();
         };
         futures_util::future::join_all(scene.take(256).await.into_iter().map(reject)).await;
-        scene.pass(STEP).await;
+        let name = "plimsoll_memory_account_bytes{use=\"entries\"}";
+        scene.until(STEP, async || served.metric(name).await < 320.0 * 1_000.0).await;
     }
     // This recalls all pages at once.
     broker.redrive(queue, Some((1..=2_560).step_by(64).map(Seq).collect())).await.unwrap();

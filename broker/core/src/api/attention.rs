@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `storage`, `balance`, `many_dead`, `dead_trimmed`, `script`, `throttle`, `certificate`, `admin_token`, `settings`, `demoted`,
-    /// `cluster`, or a reason that `explain` gives for a queue.
+    /// `disk`, `memory`, `storage`, `balance`, `many_dead`, `dead_trimmed`, `script`, `throttle`, `certificate`, `admin_token`,
+    /// `settings`, `demoted`, `cluster`, or a reason that `explain` gives for a queue.
     #[serde(deserialize_with = "super::label")]
     pub reason: Label,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for whatever else refuses publishes, a wrong balance, a catalogue that cannot be
-    /// written, and an expired certificate. `soft` for what holds messages up, for many dead messages, for refused webhooks, and for other trouble with a certificate, the admin token
-    /// or settings. `ok` for everything else.
+    /// written, and an expired certificate. `soft` for what holds messages up, for many dead messages, for refused webhooks, and for
+    /// other trouble with a certificate, the admin token or settings. `ok` for everything else.
     #[serde(deserialize_with = "super::label")]
     pub level: Label,
     /// The data directory on that disk, or that of the catalogue. Null for memory, queues and the disks of other nodes.

@@ -131,8 +131,8 @@ pub struct Queue {
     pub(super) transfer: Option<Transfer>,
     /// Messages that were dead and left by the event that is being applied.
     pub(super) buried: Vec<Seq>,
-    /// Of which priorities a message with a fairness key was delivered last, a bit each, modulo 64: one without has the next turn. In memory
-    /// only.
+    /// Of which priorities a message with a fairness key was delivered last, a bit each, modulo 64: one without has the next turn.
+    /// In memory only.
     pub(super) keyed_last: u64,
     pub(super) pacing: Option<Box<Pacing>>,
     pub(super) groups: Option<Box<super::groups::Groups>>,

@@ -167,7 +167,7 @@ pub(crate) fn trim_dead(shard: &mut Shard<impl Sink>) {
         return;
     }
     let is_over =
-        |queue: &QueueId| shard.state.queue(*queue).is_some_and(|of| of.surplus_dead() > 0);
+        |queue: &QueueId| shard.state.queue(*queue).is_some_and(|state| state.surplus_dead() > 0);
     for queue in Vec::from_iter(shard.touched.iter().copied().filter(is_over)) {
         let Some(state) = shard.state.queue(queue) else { continue };
         let (events, count) = state.plan_trim(queue, shard.time.wall_ms());

@@ -227,8 +227,10 @@ fn open(
 
 fn read(shard: &mut Shard<impl Sink>, queue: QueueId, mut pages: Vec<Offset>, waiting: Waiting) {
     // A redrive needs the keys, and only the messages have them.
-    let has_keys =
-        shard.queues.get(&queue).is_some_and(|of| !of.meta.settings.unique_key.is_empty());
+    let has_keys = shard
+        .queues
+        .get(&queue)
+        .is_some_and(|runtime| !runtime.meta.settings.unique_key.is_empty());
     pages.truncate(if has_keys { 1 } else { READ_MAX });
     let sources = shard.sources(queue);
     let work = shard.block(move || sources.map(|sources| read_all(&sources, &pages, has_keys)));

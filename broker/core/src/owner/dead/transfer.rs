@@ -102,7 +102,7 @@ impl DeadLetters {
         state: &Queue,
     ) -> impl Iterator<Item = (DeliveryId, Dead)> {
         let stays = self.unmovable.get(&queue);
-        state.movable().filter(move |(id, _)| stays.is_none_or(|of| !of.contains(&id.seq)))
+        state.movable().filter(move |(id, _)| stays.is_none_or(|stays| !stays.contains(&id.seq)))
     }
 
     fn take_dead(&self, shard: &mut Shard<impl Sink>, queue: QueueId, answer: ReplyTo<Taken>) {

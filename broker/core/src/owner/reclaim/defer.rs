@@ -22,8 +22,8 @@ pub(crate) struct ToDefer {
     error: Option<String>,
 }
 
-/// What keeps a band's files, the oldest first: entries, closed pages, and messages that wait and have none, of whose size and number nothing
-/// is known but the average.
+/// What keeps a band's files, the oldest first: entries, closed pages, and messages that wait and have none, of whose size and
+/// number nothing is known but the average.
 pub(super) fn keeping(state: &Queue, band: Band) -> impl Iterator<Item = Kept> {
     let size = state.band(band).map_or(0, |of| of.fresh_bytes() / of.fresh().max(1));
     let bytes = u32::try_from(size).unwrap_or(u32::MAX);

@@ -6,8 +6,8 @@ use crate::api::QueueId;
 use crate::bounds;
 use crate::logs;
 use crate::owner::shard::{Mode, NEVER_LARGE, Shard, append_copy, wrap_page};
-use crate::state::Dead;
 use crate::state::pages::{self, Row};
+use crate::state::{Dead, Queue};
 use plimsoll::{NewRecord, Offset};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct Written {
 /// How many pages a queue has too many in memory. It keeps fewer when memory runs short.
 fn surplus(shard: &Shard<impl Sink>, queue: QueueId, keeps_none: bool) -> usize {
     let (dead, size) =
-        (shard.state.queue(queue).map_or(0, |of| of.dead_in_memory()), bounds::page_messages());
+        (shard.state.queue(queue).map_or(0, Queue::dead_in_memory), bounds::page_messages());
     if dead < size || keeps_none {
         return dead / size;
     }
