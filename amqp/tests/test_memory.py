@@ -79,6 +79,19 @@ class Shares(Memory):
         self.assertEqual(len(self.work("q", "ack")[0]), done["redriven"])
         self.assertEqual(self.broker.ask("POST", "queue/q/redrive", all=True)["redriven"], 28_000 - done["redriven"])
 
+    def test_dead_messages_keep_more_errors_than_memory_does(self):
+        # This limit has room for 1,536 texts.
+        self.broker.ask("PUT", "queue/q")
+        self.publish("q", 2)
+        with closing(self.broker.connect()) as link:
+            while messages := link.send("POST /api/v1/queue/q/receive", {"max": 128}).json()["messages"]:
+                for message in messages:
+                    link.send("POST /api/v1/queue/q/reject", {"receipt": message["receipt"], "error": message["id"]}).expect_success()
+        # This takes a message out of each page.
+        self.broker.ask("POST", "queue/q/redrive", ids=[str(number) for number in range(1, 2_000, 64)])
+        dead = self.broker.ask("GET", "queue/q/dead?limit=1000")["dead"]
+        self.assertEqual([one["id"] for one in dead if one["error"] != one["id"]], [])
+
     def test_queues_end_at_their_share_and_those_that_exist_work(self):
         with closing(self.broker.connect()) as link:
             responses = (link.send(f"PUT /api/v1/queue/q{number}") for number in range(800))

@@ -4,7 +4,7 @@ use crate::backup::{save, serve};
 use broker_tests::common::{message, name, text};
 use broker_tests::scene::{Scene, of, receipts};
 use broker_tests::served::Served;
-use plimsoll_broker::api::{Delivered, Fault, NewMessage, QueueSettings, Seq, Verb};
+use plimsoll_broker::api::{Fault, NewMessage, QueueSettings, Seq, Verb};
 use plimsoll_broker::backup::Record;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -211,29 +211,4 @@ async fn a_max_dead_that_is_set_to_its_earlier_default_outlasts_restarts_and_a_c
         scene.crash().await;
         assert_eq!(scene.broker.show(&scene.queue).await.unwrap().settings.max_dead, 10_000);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn errors_outlast_the_few_that_a_small_memory_keeps() {
-    let memory = Some(plimsoll::Size(64 << 20));
-    let scene = Scene::with(json!({}), |options| options.node.limits.memory.limit = memory).await;
-    scene.publish_all(numbered().take(2_560).collect()).await;
-    let (broker, queue) = (&scene.broker, &scene.queue);
-    let (served, _) = serve(broker);
-    for _ in 0..10 {
-        let reject = async |one: Delivered| {
-            let error = one.message.seq.to_string();
-            broker
-                .settle_with_error(queue, Verb::Reject, vec![one.receipt], Some(&error))
-                .await
-                .unwrap();
-        };
-        futures_util::future::join_all(scene.take(256).await.into_iter().map(reject)).await;
-        let name = "plimsoll_memory_account_bytes{use=\"entries\"}";
-        scene.until(STEP, async || served.metric(name).await < 320.0 * 1_000.0).await;
-    }
-    // This recalls all pages at once.
-    broker.redrive(queue, Some((1..=2_560).step_by(64).map(Seq).collect())).await.unwrap();
-    let first = broker.dead(queue, None, 500).await.unwrap().dead;
-    assert!(first.iter().all(|dead| dead.error == Some(dead.seq.to_string())));
 }
