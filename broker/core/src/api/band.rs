@@ -1,7 +1,6 @@
 //! The logs of a queue, by priority and by whose turn it is.
 
 use super::QueueId;
-use crate::wire::{Bytes, put_varint};
 use std::ops::RangeInclusive;
 
 /// In which order the messages of a log are delivered.
@@ -86,19 +85,6 @@ impl Band {
         };
         let priority = self.0 / 4;
         if self.priority() < Self::HIGH { priority + 10 * nth } else { 3 * priority + nth }
-    }
-
-    /// Appends that number, as all binary records have it.
-    #[inline]
-    pub(crate) fn put(self, out: &mut Vec<u8>) {
-        put_varint(out, self.get().into());
-    }
-
-    /// Reads what [`put`](Self::put) wrote. Fails with the first byte, if there is one.
-    #[inline]
-    pub(crate) fn read(from: &mut Bytes<'_>) -> Result<Self, Option<u8>> {
-        let first = from.0.first().copied();
-        from.varint().and_then(Self::of_number).ok_or(first)
     }
 
     #[inline]

@@ -343,6 +343,21 @@ fn ends(from: &mut Reader<'_>) -> Result<Vec<(Band, Offset, u64)>, BadEvent> {
     from.list(PURGED_LEAST, |from| Ok((band(from)?, Offset(from.number()?), from.number()?)))
 }
 
+impl Band {
+    /// Appends its number, as all binary records have it.
+    #[inline]
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        wire::put_number(out, self.get().into());
+    }
+
+    /// Reads what [`put`](Self::put) wrote. Fails with the first byte, if there is one.
+    #[inline]
+    pub(crate) fn read(from: &mut crate::wire::Bytes<'_>) -> Result<Self, Option<u8>> {
+        let first = from.0.first().copied();
+        from.varint().and_then(Self::of_number).ok_or(first)
+    }
+}
+
 pub(crate) fn band(from: &mut Reader<'_>) -> Result<Band, BadEvent> {
     Band::of_number(from.number()?).ok_or_else(|| from.bad("no band"))
 }

@@ -1,10 +1,10 @@
 //! The records of the side log: copies of messages, each with whose it is, and pages of dead messages.
 
-use crate::api::{Band, QueueId};
-use crate::event::{DeliveryId, Event, Place};
+use crate::api::QueueId;
+use crate::event::wire::Reader;
+use crate::event::{DeliveryId, Event, Place, codec};
 use crate::message::decode_head;
 use crate::state::pages::{self, Row};
-use crate::wire::Bytes;
 use plimsoll::{Offset, Record};
 
 /// The most bytes before the payload of a copy: queue, band, offset, and when it was published.
@@ -22,10 +22,10 @@ pub(crate) fn wrap_relocated(queue: QueueId, place: Place, record: &Record) -> V
 
 /// What stands before the payload of a copy, and its length.
 fn split(payload: &[u8]) -> Option<(QueueId, Place, u64, usize)> {
-    let mut bytes = Bytes(payload);
-    let (queue, band) = (QueueId(bytes.u64()?), Band::read(&mut bytes).ok()?);
-    let (offset, millis) = (Offset(bytes.u64()?), bytes.u64()?);
-    Some((queue, Place { band, offset }, millis, payload.len() - bytes.0.len()))
+    let mut from = Reader::new(payload);
+    let (queue, band) = (QueueId(from.fixed().ok()?), codec::band(&mut from).ok()?);
+    let (offset, millis) = (Offset(from.fixed().ok()?), from.fixed().ok()?);
+    Some((queue, Place { band, offset }, millis, payload.len() - from.left()))
 }
 
 /// A page's record has no headers, and begins with its queue.
