@@ -47,7 +47,7 @@ put etc/plimsoll/plimsoll.toml <packaging/debian/plimsoll.toml
 
 # The program's help refers to the manual. The rest is what the manual links to.
 for page in ./*.md amqp/README.md docs/README.md docs/*/*.* docs/reference/http/*.md \
-    {broker,cluster,dashboard,fuzz,benches/*,clients/*,tools/*,tools/plimsoll/tests/released}/*.md \
+    {broker,cluster,dashboard,fuzz,benches/*,clients/*,tools/*,tools/labs/*,tools/plimsoll/tests/released}/*.md \
     limits.example.toml examples/{workers/worker.*,openraft/src/lib.rs} monitoring/{alerts.yml,grafana.json} \
     packaging/{plimsoll.service,container/plimsoll.toml,compose/*,kubernetes/*,proxies/*}; do
     [[ -f $page ]] || continue

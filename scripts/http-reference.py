@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that the tables of docs/reference/http say what broker/openapi.json says. With --write it writes them.
+"""Checks that the tables of docs/reference/http say what broker/http/openapi.json says. With --write it writes them.
 
 A page is prose, then the line MARK, then tables. A type is shown on the first page whose routes use it.
 """
@@ -14,7 +14,7 @@ from typing import Any
 Json = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parents[1]
-API: Json = json.loads((ROOT / "broker/openapi.json").read_text())
+API: Json = json.loads((ROOT / "broker/http/openapi.json").read_text())
 TYPES: dict[str, Json] = API["components"]["schemas"]
 MARK = "<!-- generated -->\n"
 # A route goes to the first page whose pattern is found in its `METHOD path`.

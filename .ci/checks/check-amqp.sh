@@ -29,7 +29,7 @@ differential)
     ;;
 partitions)
     if unshare --net --mount ip link add hub type bridge; then
-        PYTHONPATH+=:$ROOT/tools/clusterlab/brokers timeout 900 unshare --net --mount "$VENV/bin/python" -W ignore -m unittest partitions
+        PYTHONPATH+=:$ROOT/tools/labs/clusterlab/brokers timeout 900 unshare --net --mount "$VENV/bin/python" -W ignore -m unittest partitions
     else
         skipped "AMQP through partitions: it needs network namespaces"
     fi

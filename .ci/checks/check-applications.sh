@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs whole applications on full disks, and through deploys, outages and rolling restarts: tools/applab/README.md.
+# Runs whole applications on full disks, and through deploys, outages and rolling restarts: tools/labs/applab/README.md.
 #
 #   .ci/checks/check-applications.sh PROGRAM [short|all|rolling|upgrade|rabbitmq] [ARGUMENTS OF UNITTEST]
 #
@@ -12,7 +12,7 @@ PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [short|all|rolling|upgrade|rabbit
 export PLIMSOLL NODE_PROJECT=$SCRATCH PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$ROOT/tools/testkit/python:$ROOT/clients/python/src
 [[ -z ${EARLIER:-} ]] || EARLIER=$(realpath -e "$EARLIER")
 PATH+=:/usr/sbin:/sbin
-cd "$ROOT/tools/applab"
+cd "$ROOT/tools/labs/applab"
 
 # .ci/run counts a step with this exit code as skipped.
 skip() {

@@ -104,7 +104,7 @@ python_types() {
 unpack_release() {
     local tests=$SCRATCH/$1/clients/tests commit name reason
     mkdir "$SCRATCH/$1"
-    git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json broker/openapi.json |
+    git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json broker/http/openapi.json |
         xargs git archive "$1" | tar -x -C "$SCRATCH/$1"
     # The drivers also use private modules, which may change.
     sed -i -E 's/\._io import block/._waits import block/; s/(Retry\(job[^,]*), (\{ )?keyed/\1, 0, \2keyed/' "$tests"/driver.*

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs brokers in control groups with small memory limits: tools/memorylab/README.md.
+# Runs brokers in control groups with small memory limits: tools/labs/memorylab/README.md.
 #
 #   .ci/checks/check-memory.sh PROGRAM [ARGUMENTS OF UNITTEST]
 #
@@ -10,7 +10,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 source "$ROOT/.ci/checks/amqp-tools.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
 export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$ROOT/tools/testkit/python:$ROOT/amqp/tests
-cd "$ROOT/tools/memorylab"
+cd "$ROOT/tools/labs/memorylab"
 
 if ! python3 -c 'import control_group; control_group.MemoryGroup(64).close()'; then
     skipped "the memory test: it needs root, and a control group with a memory limit"

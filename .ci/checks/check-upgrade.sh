@@ -38,7 +38,7 @@ done
 
 for release in "${RELEASES[@]}"; do
     echo "from $release:"
-    python3 "$ROOT/tools/clusterlab/brokers" "$1" upgrade --earlier "${programs[$release]}" --seconds 15 || exit
+    python3 "$ROOT/tools/labs/clusterlab/brokers" "$1" upgrade --earlier "${programs[$release]}" --seconds 15 || exit
 done
 echo "from ${RELEASES[0]}, under whole applications:"
 EARLIER=${programs[${RELEASES[0]}]} "$ROOT/.ci/checks/check-applications.sh" "$1" upgrade || exit

@@ -73,22 +73,22 @@ simulated_clusters() {
 
 # Whole brokers in network namespaces. The machine may be busy, so it is not judged for how long service stops.
 brokers_in_a_cluster() {
-    python3 tools/clusterlab/brokers "$PROGRAM" faults --rounds 4 --untimed
-    python3 tools/clusterlab/brokers "$PROGRAM" small-disk --sync-after 6
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" faults --rounds 4 --untimed
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" small-disk --sync-after 6
 }
 
 # These mostly wait.
 cluster_faults() {
-    python3 tools/clusterlab/brokers "$PROGRAM" full-disks --seconds 15
-    python3 tools/clusterlab/brokers "$PROGRAM" damage --seconds 25
-    python3 tools/clusterlab/brokers "$PROGRAM" handovers --rounds 5
-    python3 tools/clusterlab/brokers "$PROGRAM" broken-link
-    python3 tools/clusterlab/brokers "$PROGRAM" leaving
-    python3 tools/clusterlab/brokers "$PROGRAM" stuck-messages
-    python3 tools/clusterlab/brokers "$PROGRAM" throttles --rounds 3 --untimed
-    python3 tools/clusterlab/brokers "$PROGRAM" new-secret --untimed
-    python3 tools/clusterlab/brokers "$PROGRAM" new-addresses --untimed
-    python3 tools/clusterlab/brokers "$PROGRAM" restart-behind --gib 0.1 --untimed
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" full-disks --seconds 15
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" damage --seconds 25
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" handovers --rounds 5
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" broken-link
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" leaving
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" stuck-messages
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" throttles --rounds 3 --untimed
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" new-secret --untimed
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" new-addresses --untimed
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" restart-behind --gib 0.1 --untimed
 }
 
 # The smallest disks that each file system allows, and large ones.
@@ -100,9 +100,9 @@ retries_on_full_disks() {
         echo "SKIPPED retries on XFS with parent pointers: mkfs.xfs is older than 6.10" >>"$TARGET_DIR/skipped.txt"
     fi
     for disk in "${disks[@]}"; do
-        python3 tools/clusterlab/brokers "$PROGRAM" retries --nodes 1 --fs "${disk%:*}" --disk "${disk#*:}"
+        python3 tools/labs/clusterlab/brokers "$PROGRAM" retries --nodes 1 --fs "${disk%:*}" --disk "${disk#*:}"
     done
-    python3 tools/clusterlab/brokers "$PROGRAM" retries --nacks 300000
+    python3 tools/labs/clusterlab/brokers "$PROGRAM" retries --nacks 300000
 }
 
 memory_limits() {

@@ -33,13 +33,13 @@ sample() {
 }
 
 # It replays the stored cases first, and writes new ones beside them.
-rm -rf "$TARGET/faultlab-cases" && cp -r tools/faultlab/tests/regressions "$TARGET/faultlab-cases"
+rm -rf "$TARGET/faultlab-cases" && cp -r tools/labs/faultlab/tests/regressions "$TARGET/faultlab-cases"
 sample "$LABS/faultlab" lives --nodes 100 --seed "$SEED" --threads 1 --cases "$TARGET/faultlab-cases"
 sample "$LABS/faultlab" mutants ConfirmedBeforeSync --clean --threads 1
 
 sample "$LABS/clusterlab" runs --runs 20 --seed "$SEED"
 sample "$LABS/clusterlab" runs --runs 3 --seed "$SEED" --disks engine
-mapfile -t seeds <tools/clusterlab/tests/failed-seeds.txt
+mapfile -t seeds <tools/labs/clusterlab/tests/failed-seeds.txt
 for seed in "${seeds[@]}"; do
     sample "$LABS/clusterlab" runs --runs 1 --seed "$seed"
 done
@@ -52,7 +52,7 @@ sample "$LABS/brokersim" mutants failover_forgets_windows read_skips_ahead
 PLIMSOLL_BIN=$PROGRAM sample "$LABS/brokerlab" million --messages 3000 --publishers 4 --consumers 4 --depth 300 --lines 32 --kill-every 0
 PLIMSOLL_BIN=$PROGRAM sample "$LABS/brokerlab" small --only B11
 
-sample python3 tools/clusterlab/brokers "$PROGRAM" handovers --rounds 2
+sample python3 tools/labs/clusterlab/brokers "$PROGRAM" handovers --rounds 2
 
 printf '\nsamples: %d passed, %d failed, %d skipped\n' "$passed" "${#failed[@]}" "$not_run"
 ((${#failed[@]} == 0)) || fail "${failed[*]}"

@@ -23,7 +23,7 @@ class Publish(Case):
 
     def test_the_types_have_each_setting_of_the_openapi_document(self):
         root = Path(__file__).parents[2]
-        schemas = json.loads((root / "broker/openapi.json").read_text())["components"]["schemas"]
+        schemas = json.loads((root / "broker/http/openapi.json").read_text())["components"]["schemas"]
         # Only the broker sets it.
         settings = schemas["QueueSettings"]["properties"].keys() - {"restoring"}
         for file, types, field in [

@@ -15,7 +15,7 @@ macro_rules! faults {
         impl Fault {
             /// Those that the cluster lab finds.
             pub const ALL: &[Self] = &[$(Self::$name),*];
-            /// Those that show only with whole brokers, in `tools/brokersim`.
+            /// Those that show only with whole brokers, in `tools/labs/brokersim`.
             pub const OF_BROKERS: &[Self] = &[$(Self::$other),*];
         }
     };

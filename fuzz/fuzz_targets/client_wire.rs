@@ -8,7 +8,7 @@
 mod frames;
 #[path = "../../clients/rust/src/transport/http1.rs"]
 mod http1;
-#[path = "../../broker/src/http/handlers/binary/layout.rs"]
+#[path = "../../broker/http/src/http/handlers/binary/layout.rs"]
 mod layout;
 
 /// Stands in for the client's module.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// About the memory of an idle connection over AMQP, and what HTTP and TLS add. `tools/memorylab` checks the first two
+/// About the memory of an idle connection over AMQP, and what HTTP and TLS add. `tools/labs/memorylab` checks the first two
 /// against the heap. The figure for TLS is the size of one record.
 const CONNECTION: u64 = 8 << 10;
 const HTTP: u64 = 40 << 10;

@@ -31,7 +31,7 @@ fn full() -> QueueConfig {
 #[test]
 fn the_client_has_each_setting_of_the_openapi_document() {
     let document: Value =
-        serde_json::from_str(include_str!("../../../../broker/openapi.json")).unwrap();
+        serde_json::from_str(include_str!("../../../../broker/http/openapi.json")).unwrap();
     let names = |of: &Value| BTreeSet::from_iter(of.as_object().unwrap().keys().cloned());
     let mut all = json!(full());
     // Only the broker sets it.

@@ -265,7 +265,7 @@ fn narrowed(then: &Value, now: &Value) -> Vec<String> {
 }
 
 fn today() -> Value {
-    serde_json::from_str(include_str!("../../../../broker/openapi.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../broker/http/openapi.json")).unwrap()
 }
 
 #[test]

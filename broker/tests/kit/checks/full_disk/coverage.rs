@@ -22,7 +22,7 @@ const EXEMPT: [&str; 6] = [
 
 /// The method and path of each route that must be played.
 pub(super) fn routes() -> Vec<String> {
-    let api: Value = include_str!("../../../../openapi.json").parse().unwrap();
+    let api: Value = include_str!("../../../../http/openapi.json").parse().unwrap();
     let mut routes = Vec::new();
     for (path, methods) in api["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().keys().filter(|key| *key != "parameters");

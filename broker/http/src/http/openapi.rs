@@ -1,4 +1,4 @@
-//! Makes `broker/openapi.json`, which is served as `/openapi.json`, from the table of routes and the types that are read and
+//! Makes `broker/http/openapi.json`, which is served as `/openapi.json`, from the table of routes and the types that are read and
 //! written. A test holds the file to them, so that no server carries what makes it.
 
 use super::error::{Code, ProblemBody};

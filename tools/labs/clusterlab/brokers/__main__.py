@@ -1,14 +1,14 @@
 """Tries whole brokers as a cluster: real processes, each in a network namespace, with real disks. Needs root.
 
-    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60 | --rounds N] [--nodes 3] [--seed N] [--fault NAME]
-    python3 tools/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
-    python3 tools/clusterlab/brokers PROGRAM catch-up | restart-behind [--gib 10] [--sync-ms 10] [--own-disk]
-    python3 tools/clusterlab/brokers PROGRAM handovers | throttles [--seconds 60 | --rounds N]
-    python3 tools/clusterlab/brokers PROGRAM full-disks [--seconds 60]
-    python3 tools/clusterlab/brokers PROGRAM retries [--nodes 1] [--fs xfs] [--disk 300M] [--jobs 90000] [--nacks 1000000]
-    python3 tools/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
-    python3 tools/clusterlab/brokers PROGRAM broken-link | leaving | stuck-messages | new-addresses | new-secret
-    python3 tools/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
+    python3 tools/labs/clusterlab/brokers PROGRAM faults [--seconds 60 | --rounds N] [--nodes 3] [--seed N] [--fault NAME]
+    python3 tools/labs/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
+    python3 tools/labs/clusterlab/brokers PROGRAM catch-up | restart-behind [--gib 10] [--sync-ms 10] [--own-disk]
+    python3 tools/labs/clusterlab/brokers PROGRAM handovers | throttles [--seconds 60 | --rounds N]
+    python3 tools/labs/clusterlab/brokers PROGRAM full-disks [--seconds 60]
+    python3 tools/labs/clusterlab/brokers PROGRAM retries [--nodes 1] [--fs xfs] [--disk 300M] [--jobs 90000] [--nacks 1000000]
+    python3 tools/labs/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
+    python3 tools/labs/clusterlab/brokers PROGRAM broken-link | leaving | stuck-messages | new-addresses | new-secret
+    python3 tools/labs/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
 
 TMPDIR picks the disk. The exit code is 1 if a promise was broken, and 77 without namespaces or mounts. The logs of a failed run stay.
 """
@@ -25,7 +25,7 @@ import tempfile
 import traceback
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(sys.path[0], "../../testkit/python"))
+sys.path.insert(0, os.path.join(sys.path[0], "../../../testkit/python"))
 
 from catch_up import catch_up, restart_behind
 from damage import damage
