@@ -77,7 +77,10 @@ async fn prepare(broker: &Broker) -> String {
     let mut got = receive(broker, &jobs, 2, SOON).await;
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["kept", "dead"]);
     let dead = vec![got.remove(1).receipt];
-    assert_eq!(broker.settle(&jobs, Verb::Reject, dead).await.unwrap(), [Settled::Done]);
+    assert_eq!(
+        common::settle(&broker, &jobs, Verb::Reject, dead, None).await.unwrap(),
+        [Settled::Done]
+    );
     got.remove(0).receipt
 }
 
@@ -94,7 +97,7 @@ async fn go_on(broker: Broker) {
             let got = receive(&broker, &jobs, left, SOON).await;
             left -= got.len();
             let receipts = got.into_iter().map(|one| one.receipt).collect();
-            broker.settle(&jobs, Verb::Ack, receipts).await.unwrap();
+            common::settle(&broker, &jobs, Verb::Ack, receipts, None).await.unwrap();
         }
     }
     let often = name("often");
@@ -121,7 +124,7 @@ async fn check(broker: &Broker, kept: String, step: &str) {
     }
     let moved = receive(broker, &grave, 9, SOON).await;
     assert_eq!(moved.iter().map(text).collect::<Vec<_>>(), ["dead"], "{step}");
-    let given_back = broker.settle(&jobs, Verb::Nack, vec![kept]).await.unwrap();
+    let given_back = common::settle(&broker, &jobs, Verb::Nack, vec![kept], None).await.unwrap();
     assert_eq!(given_back, [Settled::Done], "{step}");
     let mut found = Vec::new();
     while !found.iter().any(|one| one == "kept") {

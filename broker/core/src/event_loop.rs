@@ -6,9 +6,10 @@
 //! This relies on what tokio documents for `Runtime::block_on` with the current-thread scheduler: whichever thread calls it drives the
 //! tasks, the sockets and the timers.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use plimsoll::{Commit, Node};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
@@ -114,7 +115,7 @@ impl EventLoop {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turns.lock()
     }
 
     /// Keeps a commit for the runner, or leaves it to the committers.
@@ -166,15 +167,14 @@ impl Shared {
         let (mut turns, mut seen) = (self.lock(), 0);
         while turns.is_running {
             if std::mem::replace(&mut seen, turns.commits) != turns.commits {
-                turns =
-                    self.wake.wait_timeout(turns, LOOK).unwrap_or_else(PoisonError::into_inner).0;
+                self.wake.wait_for(&mut turns, LOOK);
             } else if turns.is_committing {
                 drop(turns);
                 runtime.block_on(self.back.notified());
                 turns = self.lock();
             } else {
                 turns.standby_sleeps = true;
-                turns = self.wake.wait(turns).unwrap_or_else(PoisonError::into_inner);
+                self.wake.wait(&mut turns);
             }
         }
     }

@@ -48,23 +48,3 @@ mod tree;
 mod wire;
 #[doc(hidden)]
 pub mod young;
-
-/// The former names of [`dedup`] and its items.
-#[doc(hidden)]
-#[deprecated(since = "0.2.0", note = "use `dedup`")]
-pub mod marks {
-    pub use crate::dedup::{Digests, Look, RECORD_MAX, VERSION, decode, encode};
-    // An import, not a type: programs that import its variants need that.
-    pub use crate::dedup::BadEntries as BadMarks;
-
-    #[deprecated(since = "0.2.0", note = "use `dedup::DedupIndex`")]
-    pub type Marks = crate::dedup::DedupIndex;
-    #[deprecated(since = "0.2.0", note = "use `dedup::DedupEntry`")]
-    pub type Mark = crate::dedup::DedupEntry;
-    #[deprecated(since = "0.2.0", note = "use `dedup::CarriedEntry`")]
-    pub type CarriedMark = crate::dedup::CarriedEntry;
-    #[deprecated(since = "0.2.0", note = "use `dedup::CarriedEntries`")]
-    pub type CarriedMarks = crate::dedup::CarriedEntries;
-    #[deprecated(since = "0.2.0", note = "use `dedup::ENTRY_BYTES`")]
-    pub const MARK_BYTES: usize = crate::dedup::ENTRY_BYTES;
-}

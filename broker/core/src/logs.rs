@@ -65,13 +65,6 @@ pub fn dedup(shard: u8) -> String {
     format!("broker/marks/{shard:02}")
 }
 
-/// The former name of [`dedup`].
-#[deprecated(since = "0.2.0", note = "use `dedup`")]
-#[must_use]
-pub fn marks(shard: u8) -> String {
-    dedup(shard)
-}
-
 /// The log of a shard's messages that were moved out of the way.
 #[must_use]
 pub fn side(shard: u8) -> String {

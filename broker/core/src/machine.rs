@@ -2,8 +2,8 @@
 //!
 //! Levels of pressure come from the engine, which reads what it needs itself; nothing here decides anything.
 
+use parking_lot::Mutex;
 use plimsoll::clock::{Clock, SystemClock};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -77,7 +77,7 @@ impl Meter {
     /// The figures; older ones than [`KEPT`] are read again. Reads some small files of `/proc` and counts the entries of a folder there, which takes
     /// milliseconds with thousands of connections: not for a thread that others wait for.
     pub fn read(&self) -> Usage {
-        let mut look = self.look.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut look = self.look.lock();
         let now = SystemClock.elapsed();
         if look.last.is_none_or(|(at, _)| now.saturating_sub(at) >= self.kept) {
             look.refresh(now);

@@ -1,17 +1,17 @@
-//! Futures and tasks whose types are erased, so that their code is compiled once, and how tasks take a lock.
+//! Futures and tasks whose types are erased, so that their code is compiled once.
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::task::{JoinError, JoinHandle};
 
 /// What a function returns in place of being `async`, if other crates reach it and it does not run for each message. An `async fn`
 /// is compiled again in each crate that awaits it, with all that it awaits or spawns, and with that crate's optimisation.
 ///
-/// The mutex is never locked. It keeps the released futures that await this one `Sync`.
+/// The mutex is never locked. It keeps what holds this future `Sync`.
 #[must_use = "it does nothing unless it is awaited"]
 pub(crate) struct Boxed<'a, T>(Mutex<BoxFuture<'a, T>>);
 
@@ -29,7 +29,7 @@ impl<T> Future for Boxed<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context)
+        self.0.get_mut().as_mut().poll(context)
     }
 }
 
@@ -38,11 +38,6 @@ pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     tokio::spawn(boxed(work))
-}
-
-/// Takes a lock, even if its last holder has panicked.
-pub(crate) fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 type Erased = Box<dyn Any + Send>;

@@ -1,18 +1,22 @@
 //! The certificate of a listener, which can be replaced while connections go on. Its owner reads the files.
 
 use crate::api::AttentionItem;
-use crate::task::lock;
+use parking_lot::Mutex;
 use plimsoll::clock::{Clock, SystemClock};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, RootCertStore, ServerConfig};
+use rustls::{RootCertStore, ServerConfig};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
 use tokio_rustls::{TlsAcceptor, rustls};
+use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// How long before its end a certificate needs attention.
@@ -48,6 +52,7 @@ struct Loaded {
     config: Arc<ServerConfig>,
     /// The server's own certificate comes first.
     chain: Vec<CertificateDer<'static>>,
+    own: Fields,
     loaded_ms: u64,
     begins_ms: u64,
     expires_ms: u64,
@@ -82,91 +87,70 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Why a client that trusts `roots` refuses a server's certificate at this time. rustls checks times and purposes before the issuer
-/// (`build_chain_inner` of rustls-webpki), and names them in its errors. That saves a second parser of X.509.
-fn refusal(
-    cert: &CertificateDer<'_>,
-    roots: &RootCertStore,
-    at_ms: u64,
-) -> Option<CertificateError> {
-    let at = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
-    let algorithms = provider().signature_verification_algorithms.all;
-    let checked = ParsedCertificate::try_from(cert).and_then(|cert| {
-        rustls::client::verify_server_cert_signed_by_trust_anchor(&cert, roots, &[], at, algorithms)
-    });
-    checked.err().map(|error| match error {
-        rustls::Error::InvalidCertificate(why) => why,
-        _ => CertificateError::BadEncoding,
-    })
+/// What a certificate says.
+type Fields = TbsCertificateInner<Raw>;
+
+fn fields(cert: &CertificateDer<'_>) -> Option<Fields> {
+    CertificateInner::from_der(cert).ok().map(|cert| cert.tbs_certificate().clone())
 }
 
-/// Whether this is the error of rustls-webpki with that name. rustls does not export its type.
-fn is_named(error: &CertificateError, name: &str) -> bool {
-    matches!(error, CertificateError::Other(other) if format!("{other:?}").contains(name))
+/// The same for a server's own, which rustls must be able to use.
+fn own_fields(cert: &CertificateDer<'_>) -> Result<Fields, &'static str> {
+    const INVALID: &str = "cert is not a valid certificate of X.509 version 3, or has a critical extension that is not supported";
+    let (fields, mut seen) = (fields(cert).ok_or(INVALID)?, BTreeSet::new());
+    match ParsedCertificate::try_from(cert) {
+        Ok(_) => Ok(fields),
+        Err(_)
+            if fields.extensions().into_iter().flatten().any(|one| !seen.insert(one.extn_id)) =>
+        {
+            Err(
+                "cert has an extension twice; OpenSSL 1.1.1 does that if -addext names one that its configuration has too",
+            )
+        }
+        Err(_) => Err(INVALID),
+    }
 }
 
 /// The beginning and the end of a certificate.
-fn validity_ms(cert: &CertificateDer<'_>) -> Result<(u64, u64), &'static str> {
-    let begins = match refusal(cert, &RootCertStore::empty(), 0) {
-        Some(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
-        _ => 0,
-    };
-    match refusal(cert, &RootCertStore::empty(), u64::MAX) {
-        Some(CertificateError::ExpiredContext { not_after, .. }) => {
-            Ok((begins * 1_000, not_after.as_secs() * 1_000))
-        }
-        Some(error) if is_named(&error, "ExtensionValueInvalid") => Err(
-            "cert has an extension twice; OpenSSL 1.1.1 does that if -addext names one that its configuration has too",
-        ),
-        Some(error) if is_named(&error, "UnsupportedCriticalExtension") => {
-            Err("cert has a critical extension that is not supported")
-        }
-        _ => Err("cert is not a valid certificate of X.509 version 3"),
-    }
+fn validity_ms(cert: &Fields) -> (u64, u64) {
+    let validity = cert.validity();
+    [validity.not_before, validity.not_after]
+        .map(|at| at.to_unix_duration().as_secs() * 1_000)
+        .into()
 }
 
 impl Loaded {
+    fn intermediate(&self) -> Option<Fields> {
+        fields(self.chain.get(1)?)
+    }
+
     /// Why some clients refuse it, whichever authorities they trust.
     fn flaw(&self, now_ms: u64) -> Option<&'static str> {
-        let is_over = |cert| validity_ms(cert).is_ok_and(|(_, end_ms)| end_ms <= now_ms);
-        Some(match refusal(&self.chain[0], &RootCertStore::empty(), now_ms)? {
-            _ if self.expires_ms <= now_ms => "it has expired",
-            _ if self.begins_ms > now_ms => "it is not valid yet",
-            error if is_named(&error, "CaUsedAsEndEntity") => {
-                "it is an authority's certificate; a server's needs basicConstraints=CA:FALSE"
-            }
-            CertificateError::InvalidPurposeContext { .. } => {
-                "its extendedKeyUsage lacks serverAuth"
-            }
-            _ if self.has_no_names() => "it has no subjectAltName",
-            _ if self.chain.get(1).is_some_and(is_over) => {
-                "its intermediate certificate has expired"
-            }
-            _ => return None,
-        })
+        let Self { own, begins_ms, expires_ms, .. } = self;
+        let is_authority =
+            matches!(own.get_extension(), Ok(Some((_, BasicConstraints { ca: true, .. }))));
+        let is_for_others = matches!(own.get_extension(), Ok(Some((_, ExtendedKeyUsage(uses)))) if !uses.contains(&ID_KP_SERVER_AUTH));
+        let flaws = [
+            (*expires_ms <= now_ms, "it has expired"),
+            (*begins_ms > now_ms, "it is not valid yet"),
+            (
+                is_authority,
+                "it is an authority's certificate; a server's needs basicConstraints=CA:FALSE",
+            ),
+            (is_for_others, "its extendedKeyUsage lacks serverAuth"),
+            (matches!(own.get_extension::<SubjectAltName>(), Ok(None)), "it has no subjectAltName"),
+            (
+                self.intermediate().is_some_and(|cert| validity_ms(&cert).1 <= now_ms),
+                "its intermediate certificate has expired",
+            ),
+        ];
+        flaws.into_iter().find_map(|(has, flaw)| has.then_some(flaw))
     }
 
-    fn has_no_names(&self) -> bool {
-        let any = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
-        let leaf = ParsedCertificate::try_from(&self.chain[0]);
-        matches!(
-            leaf.and_then(|leaf| rustls::client::verify_server_name(&leaf, &any)),
-            Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }))
-                if presented.is_empty()
-        )
-    }
-
-    /// Whether it comes alone, though the intermediate certificate of the old one has issued it.
-    fn lacks_issuer_of(&self, old: &Self, now_ms: u64) -> bool {
-        let ([leaf], [_, issuer, ..]) = (&self.chain[..], &old.chain[..]) else { return false };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates([issuer.clone()]);
-        // A root, which no server needs to send, has its name twice: also as that of its issuer.
-        let is_root = roots.roots.iter().any(|root| {
-            issuer.windows(root.subject.len().max(1)).filter(|part| **part == *root.subject).count()
-                > 1
-        });
-        !is_root && refusal(leaf, &roots, now_ms).is_none()
+    /// Whether it comes alone, though the intermediate certificate of the old one has issued it. No server needs to send a root.
+    fn lacks_issuer_of(&self, old: &Self) -> bool {
+        let issuer = old.intermediate().filter(|cert| cert.subject() != cert.issuer());
+        self.chain.len() == 1 && issuer.is_some_and(|issuer| issuer.subject() == self.own.issuer())
     }
 
     /// Why it must not replace the old one. Clients that have taken a flaw so far will take it again, unless it is one of time.
@@ -176,8 +160,7 @@ impl Loaded {
         if is_valid && old.flaw(now_ms).is_some() {
             return None;
         }
-        let lacks =
-            || self.lacks_issuer_of(old, now_ms).then_some("it lacks its intermediate certificate");
+        let lacks = || self.lacks_issuer_of(old).then_some("it lacks its intermediate certificate");
         flaw.or_else(lacks)
     }
 }
@@ -200,7 +183,8 @@ fn load(pem: Pem) -> Result<Loaded, String> {
             at + 1
         ));
     }
-    let (begins_ms, expires_ms) = validity_ms(&chain[0])?;
+    let own = own_fields(&chain[0])?;
+    let (begins_ms, expires_ms) = validity_ms(&own);
     let clients = match &pem.client_ca {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(authorities) => {
@@ -226,6 +210,7 @@ fn load(pem: Pem) -> Result<Loaded, String> {
         pem,
         config: config.into(),
         chain,
+        own,
         loaded_ms,
         begins_ms,
         expires_ms,
@@ -249,24 +234,24 @@ impl Certificate {
     /// Takes what the files hold now, or why they cannot be read. After one that clients would refuse the old one stays, and attention
     /// says so.
     pub fn replace(&self, read: Result<Pem, String>) {
-        if read.as_ref().is_ok_and(|pem| *pem == lock(&self.state).pem) {
-            lock(&self.state).refused = None;
+        if read.as_ref().is_ok_and(|pem| *pem == self.state.lock().pem) {
+            self.state.lock().refused = None;
             return;
         }
         let now_ms = SystemClock.unix_millis();
-        let checked = |new: Loaded| match new.objection(&lock(&self.state), now_ms) {
+        let checked = |new: Loaded| match new.objection(&self.state.lock(), now_ms) {
             Some(why) => Err(why.to_owned()),
             None => Ok(new),
         };
         let why = match read.and_then(load).and_then(checked) {
             Ok(new) => {
-                *lock(&self.state) = new;
+                *self.state.lock() = new;
                 tracing::info!(cert = self.name, "a new certificate is in use");
                 return;
             }
             Err(why) => why,
         };
-        let refused = &mut lock(&self.state).refused;
+        let refused = &mut self.state.lock().refused;
         if refused.as_ref().is_none_or(|(_, before)| *before != why) {
             tracing::warn!(cert = self.name, why, "the new certificate is not used");
             *refused = Some((now_ms, why));
@@ -279,17 +264,17 @@ impl Certificate {
     }
 
     pub(crate) fn expires_ms(&self) -> u64 {
-        lock(&self.state).expires_ms
+        self.state.lock().expires_ms
     }
 
     /// Does the handshakes of a listener.
     pub fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&lock(&self.state).config).into()
+        Arc::clone(&self.state.lock().config).into()
     }
 
     /// The same for a protocol other than HTTP.
     pub fn acceptor_without_alpn(&self) -> TlsAcceptor {
-        let mut config = (*lock(&self.state).config).clone();
+        let mut config = (*self.state.lock().config).clone();
         config.alpn_protocols.clear();
         Arc::new(config).into()
     }
@@ -297,13 +282,13 @@ impl Certificate {
     /// Whether it is valid for this name or address.
     pub fn is_for(&self, host: &str) -> bool {
         let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let leaf = ParsedCertificate::try_from(&state.chain[0]);
         leaf.and_then(|leaf| rustls::client::verify_server_name(&leaf, &name)).is_ok()
     }
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let refused = state.refused.as_ref().map(|(since_ms, why)| {
             ("soft", *since_ms, format!("has changed, but the old one stays in use: {why}"))
         });

@@ -11,5 +11,4 @@ pub use plimsoll_broker_core::{
     name, receipt, routing, script, service, tls,
 };
 #[doc(hidden)]
-#[allow(deprecated, reason = "a released name")]
-pub use plimsoll_broker_core::{backup, catalogue, event, marks, state, young};
+pub use plimsoll_broker_core::{backup, catalogue, event, state, young};

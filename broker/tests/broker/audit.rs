@@ -1,5 +1,6 @@
 //! The audit log.
 
+use broker_tests::common;
 use broker_tests::common::{declare, disk, name, on_disk, options, publish, receive};
 use plimsoll::fs::Space;
 use plimsoll::fs::sim::{Fault, OpKind, What};
@@ -29,7 +30,9 @@ async fn what_is_done_to_queues_is_noted_and_survives_a_restart() {
     for _ in 0..3 {
         publish(&broker, &jobs, "a").await;
         let got = receive(&broker, &jobs, 1, Duration::from_secs(5)).await;
-        broker.settle(&jobs, Verb::Reject, vec![got[0].receipt.clone()]).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Reject, vec![got[0].receipt.clone()], None)
+            .await
+            .unwrap();
     }
     broker.pause(&jobs, true).await.unwrap();
     broker.pause(&jobs, true).await.unwrap();
@@ -121,7 +124,9 @@ async fn all_dead_messages_that_went_are_told() {
     for _ in 0..30 {
         publish(&broker, &jobs, "a").await;
         let got = receive(&broker, &jobs, 1, Duration::from_secs(5)).await;
-        broker.settle(&jobs, Verb::Reject, vec![got[0].receipt.clone()]).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Reject, vec![got[0].receipt.clone()], None)
+            .await
+            .unwrap();
     }
     let trims = |item: &AttentionItem| item.reason == "dead_trimmed";
     let told: Vec<_> = broker.attention().into_iter().filter(trims).collect();

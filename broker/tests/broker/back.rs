@@ -24,7 +24,7 @@ async fn counts(broker: &Broker, queue: &QueueName) -> Counts {
 async fn reject(broker: &Broker, queue: &QueueName, count: usize) {
     for _ in 0..count {
         let got = receive(broker, queue, 1, SOON).await.remove(0);
-        let settled = broker.settle(queue, Verb::Reject, vec![got.receipt]).await;
+        let settled = common::settle(&broker, queue, Verb::Reject, vec![got.receipt], None).await;
         assert_eq!(settled.unwrap(), [Settled::Done]);
     }
 }
@@ -83,7 +83,7 @@ async fn dead_letters_go_back_to_the_queue_that_they_died_in() {
     let content = got[0].message.content.clone();
     assert_eq!(content, NewMessage { key: None, ..whole });
     // It can die again, and comes back again.
-    broker.settle(&jobs, Verb::Reject, vec![got[0].receipt.clone()]).await.unwrap();
+    common::settle(&broker, &jobs, Verb::Reject, vec![got[0].receipt.clone()], None).await.unwrap();
     ready(&broker, &grave, 2).await;
     assert_eq!(broker.redrive(&grave, None).await.unwrap().redriven, 1);
     // In the queue where it died it is a message as others are: it does not move on.
@@ -171,7 +171,10 @@ async fn what_cannot_go_back_stays_and_the_answer_says_why() {
     let got = receive(&broker, &grave, 9, SOON).await;
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["3", "4"]);
     let receipt = vec![held[0].receipt.clone()];
-    assert_eq!(broker.settle(&grave, Verb::Ack, receipt).await.unwrap(), [Settled::Done]);
+    assert_eq!(
+        common::settle(&broker, &grave, Verb::Ack, receipt, None).await.unwrap(),
+        [Settled::Done]
+    );
     broker.stop().await;
 }
 
@@ -261,7 +264,7 @@ async fn q1_many_go_back_while_consumers_are_at_work() {
     while counts(&broker, &jobs).await.ready > 0 {
         let got = receive(&broker, &jobs, 32, SOON).await;
         let receipts = got.into_iter().map(|one| one.receipt).collect();
-        broker.settle(&jobs, Verb::Reject, receipts).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Reject, receipts, None).await.unwrap();
     }
     ready(&broker, &grave, MESSAGES as u64).await;
     let taking = broker.clone();
@@ -273,7 +276,7 @@ async fn q1_many_go_back_while_consumers_are_at_work() {
                 taken.extend(got.iter().map(|one| text(one).parse::<usize>().unwrap()));
                 let receipts: Vec<_> = got.into_iter().map(|one| one.receipt).collect();
                 if !receipts.is_empty() {
-                    taking.settle(&queue, Verb::Ack, receipts).await.unwrap();
+                    common::settle(&taking, &queue, Verb::Ack, receipts, None).await.unwrap();
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Backups beside freed files, full disks and damage, and restores through crashes. The command's tests have whole round trips.
 
 use broker_tests::checks::sharing::{Machine, SOON, drain, fill};
+use broker_tests::common;
 use broker_tests::common::{ack, declare, disk, message, name, on_disk, publish, receive, sweep};
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, What};
@@ -57,7 +58,7 @@ async fn what_is_finished_during_a_backup_is_freed_only_after_it() {
         // These go to the side log.
         let mut expected = fill(&broker, "jobs", 20).await;
         for one in receive(&broker, &jobs, 20, SOON).await {
-            broker.settle(&jobs, Verb::Reject, vec![one.receipt]).await.unwrap();
+            common::settle(&broker, &jobs, Verb::Reject, vec![one.receipt], None).await.unwrap();
         }
         for _ in 0..if way == ShardLog::Never { 20 } else { 1 } {
             fill(&broker, "jobs", 10).await;
@@ -160,7 +161,11 @@ async fn a_restore_goes_on_after_a_crash_at_any_write() {
         let one = receive(&source, &jobs, 1, SOON).await.remove(0);
         match &one.message.content.payload[..4] {
             b"done" => drop(ack(&source, &jobs, &one.receipt).await),
-            b"dead" => drop(source.settle(&jobs, Verb::Reject, vec![one.receipt]).await.unwrap()),
+            b"dead" => drop(
+                common::settle(&source, &jobs, Verb::Reject, vec![one.receipt], None)
+                    .await
+                    .unwrap(),
+            ),
             _ => {}
         }
     }

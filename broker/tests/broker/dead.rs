@@ -1,5 +1,6 @@
 //! Dead messages, restarts included.
 
+use broker_tests::common;
 use broker_tests::common::{declare, name, no_backoff, options, publish, receive};
 use plimsoll_broker::api::{DeadMessage, QueueSettings, Redriven, Seq, Settled, Verb};
 use plimsoll_broker::broker::Broker;
@@ -13,12 +14,12 @@ const SOON: Duration = testkit::PATIENCE;
 async fn fail(broker: &Broker, queue: &QueueName, verb: Verb, error: Option<&str>) {
     let got = receive(broker, queue, 1, SOON).await;
     let receipts = vec![got[0].receipt.clone()];
-    let settled = broker.settle_with_error(queue, verb, receipts, error).await.unwrap();
+    let settled = common::settle(&broker, queue, verb, receipts, error).await.unwrap();
     assert_eq!(settled, [Settled::Done]);
 }
 
 async fn settle(broker: &Broker, queue: &QueueName, verb: Verb, receipt: &str) -> Settled {
-    broker.settle(queue, verb, vec![receipt.to_owned()]).await.unwrap()[0]
+    common::settle(&broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 async fn dead(broker: &Broker, queue: &QueueName) -> Vec<DeadMessage> {

@@ -116,7 +116,7 @@ async fn q6_already_is_said_only_of_what_is_durable() {
         let got = receive(&broker, &jobs, 1, SOON).await;
         let receipt = got[0].receipt.clone();
         fs.inject(Bad::nth(OpKind::Sync, 0, What::Errno(5)).on("events/"));
-        let asked = || broker.settle(&jobs, Verb::Ack, vec![receipt.clone()]);
+        let asked = || common::settle(&broker, &jobs, Verb::Ack, vec![receipt.clone()], None);
         let (first, second) = tokio::join!(asked(), asked());
         // One that is looked at only after the shard was loaded again may do it.
         let early =
@@ -127,7 +127,7 @@ async fn q6_already_is_said_only_of_what_is_durable() {
             assert!(!early(&first) && !early(&second), "{first:?} {second:?}");
         }
         for _ in 0..100 {
-            match broker.settle(&jobs, Verb::Ack, vec![receipt.clone()]).await {
+            match common::settle(&broker, &jobs, Verb::Ack, vec![receipt.clone()], None).await {
                 Ok(answers) => {
                     assert!(matches!(answers[..], [Settled::Done | Settled::Already]));
                     break;
@@ -182,13 +182,14 @@ async fn q8_receivers_go_on_waiting_while_their_shard_is_loaded_again() {
         received.hand_off.done();
         assert_eq!(text(&received.messages[0]), payload);
         let receipt = received.messages[0].receipt.clone();
-        let mut settled = broker.settle(&jobs, Verb::Ack, vec![receipt.clone()]).await;
+        let mut settled =
+            common::settle(&broker, &jobs, Verb::Ack, vec![receipt.clone()], None).await;
         for _ in 0..100 {
             if settled.is_ok() {
                 break;
             }
             sleep(Duration::from_millis(50)).await;
-            settled = broker.settle(&jobs, Verb::Ack, vec![receipt.clone()]).await;
+            settled = common::settle(&broker, &jobs, Verb::Ack, vec![receipt.clone()], None).await;
         }
         assert!(settled.is_ok(), "{settled:?}");
         reloads += broker.stats().reloads;

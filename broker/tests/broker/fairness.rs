@@ -2,6 +2,7 @@
 
 mod tenants;
 
+use broker_tests::common;
 use broker_tests::common::{ack, message, name, no_backoff, receive, start, text};
 use plimsoll_broker::api::{Band, Delivery, NewMessage, Overflow, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
@@ -232,7 +233,7 @@ async fn a_receive_fills_up_from_lower_priorities() {
         assert_eq!(texts, ["9", "8", "5", "3 a", "3 b", "1"], "round {round}");
         let verb = if round == 1 { Verb::Nack } else { Verb::Ack };
         let receipts = got.into_iter().map(|one| one.receipt).collect();
-        broker.settle(&jobs, verb, receipts).await.unwrap();
+        common::settle(&broker, &jobs, verb, receipts, None).await.unwrap();
     }
     // Many of one key are more than are read at once.
     publish(&broker, &jobs, of("many", 100)).await;

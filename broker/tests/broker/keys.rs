@@ -198,7 +198,8 @@ async fn a_queue_has_the_room_for_keys_that_others_do_not_use() {
 /// Takes the next message and ends it so.
 async fn end(broker: &Broker, queue: &QueueName, verb: Verb) -> String {
     let got = receive(broker, queue, 1, SOON).await;
-    let settled = broker.settle(queue, verb, vec![got[0].receipt.clone()]).await.unwrap();
+    let settled =
+        common::settle(&broker, queue, verb, vec![got[0].receipt.clone()], None).await.unwrap();
     assert_eq!(settled, [Settled::Done]);
     text(&got[0]).to_owned()
 }
@@ -286,7 +287,7 @@ async fn a_key_is_free_and_its_message_listed_only_when_the_death_is_durable() {
         fs.inject(Bad::nth(OpKind::Sync, 0, What::Errno(5)).on("events/"));
         let receipt = vec![got[0].receipt.clone()];
         let (rejected, listed, peeked, stored) = tokio::join!(
-            broker.settle(&jobs, Verb::Reject, receipt),
+            common::settle(&broker, &jobs, Verb::Reject, receipt, None),
             broker.dead(&jobs, None, 9),
             broker.peek_dead(&jobs, None, 9),
             publish(&broker, &jobs, mail())
@@ -300,7 +301,9 @@ async fn a_key_is_free_and_its_message_listed_only_when_the_death_is_durable() {
         for one in receive(&broker, &jobs, 1, Duration::ZERO).await {
             ack(&broker, &jobs, &one.receipt).await;
         }
-        let _ = broker.settle(&jobs, Verb::Ack, vec![got[0].receipt.clone()]).await.unwrap();
+        let _ = common::settle(&broker, &jobs, Verb::Ack, vec![got[0].receipt.clone()], None)
+            .await
+            .unwrap();
     }
     broker.stop().await;
 }

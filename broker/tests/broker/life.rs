@@ -52,7 +52,9 @@ async fn q5_attempts_and_leases_survive_a_restart() {
     }
     let first = receive(&broker, &jobs, 2, SOON).await;
     assert_eq!(first.iter().map(text).collect::<Vec<_>>(), ["0", "1"]);
-    let back = broker.settle(&jobs, Verb::Nack, vec![first[1].receipt.clone()]).await.unwrap();
+    let back = common::settle(&broker, &jobs, Verb::Nack, vec![first[1].receipt.clone()], None)
+        .await
+        .unwrap();
     assert_eq!(back, [Settled::Done]);
     broker.stop().await;
     drop(broker);
@@ -207,10 +209,12 @@ async fn what_happens_to_messages_is_counted_by_queue_and_in_all() {
         let attempts = if verb == Verb::Nack { 2 } else { 1 };
         for _ in 0..attempts {
             let got = receive(&broker, &jobs, 1, SOON).await;
-            let done = broker.settle(&jobs, verb, vec![got[0].receipt.clone()]).await.unwrap();
+            let done = common::settle(&broker, &jobs, verb, vec![got[0].receipt.clone()], None)
+                .await
+                .unwrap();
             assert_eq!(done, [Settled::Done]);
             // What changes nothing counts nothing.
-            broker.settle(&jobs, verb, vec![got[0].receipt.clone()]).await.unwrap();
+            common::settle(&broker, &jobs, verb, vec![got[0].receipt.clone()], None).await.unwrap();
         }
     }
     let (published, delivered, dead) = (3, 4, 2);

@@ -129,7 +129,7 @@ async fn case_f2_what_is_in_flight_counts_and_is_never_dropped() {
         assert_eq!(ack(&broker, &queue, &held[0].receipt).await, Settled::Done);
         publish(&broker, &queue, "new").await;
         let receipts = held[1..].iter().map(|one| one.receipt.clone()).collect();
-        let back = broker.settle(&queue, Verb::Nack, receipts).await.unwrap();
+        let back = common::settle(&broker, &queue, Verb::Nack, receipts, None).await.unwrap();
         assert_eq!(back, [Settled::Done; 9]);
         let seen = drain(&broker, &queue).await;
         assert_eq!(seen, ["1", "2", "3", "4", "5", "6", "7", "8", "9", "new"]);

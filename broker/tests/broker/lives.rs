@@ -245,7 +245,7 @@ async fn consumer(
             hold(&known).ack_asked.extend(receipts.iter().map(|(_, text)| text.clone()));
         }
         let names = receipts.iter().map(|(receipt, _)| receipt.clone()).collect();
-        let Ok(settled) = broker.settle(&queue, verb, names).await else { return };
+        let Ok(settled) = common::settle(&broker, &queue, verb, names, None).await else { return };
         for ((_, text), settled) in receipts.iter().zip(settled) {
             match settled {
                 Settled::Done | Settled::Late if verb == Verb::Ack => {
@@ -554,7 +554,7 @@ async fn strict_disk(seed: u64) -> Vec<String> {
                     };
                     got.hand_off.done();
                     let receipts = got.messages.iter().map(|one| one.receipt.clone()).collect();
-                    let acks = broker.settle(&queue, Verb::Ack, receipts);
+                    let acks = common::settle(&broker, &queue, Verb::Ack, receipts, None);
                     let _ = tokio::time::timeout(Duration::from_millis(200), acks).await;
                 }
             };

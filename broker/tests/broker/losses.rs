@@ -1,5 +1,6 @@
 //! A record that holds no message, or an event that is lost, takes no other message along.
 
+use broker_tests::common;
 use broker_tests::common::{ack, declare, message, name, publish, receive, text};
 use plimsoll::clock::SystemClock;
 use plimsoll::fs::OsFileSystem;
@@ -129,7 +130,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
     let first = receive(broker, queue, 2, PATIENCE).await;
     let later = Verb::NackAfter(Duration::from_secs(3_600));
     for (one, verb) in first.into_iter().zip([later, Verb::Reject]) {
-        broker.settle(queue, verb, vec![one.receipt]).await.unwrap();
+        common::settle(&broker, queue, verb, vec![one.receipt], None).await.unwrap();
     }
     broker.cancel(queue, Seq(3)).await.unwrap();
     assert_eq!(receive(broker, queue, 1, PATIENCE).await[0].message.seq, Seq(4));
@@ -138,7 +139,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
         let got = receive(broker, queue, left.min(32), PATIENCE).await;
         left -= got.len();
         let receipts = got.into_iter().map(|one| one.receipt).collect();
-        broker.settle(queue, Verb::Ack, receipts).await.unwrap();
+        common::settle(&broker, queue, Verb::Ack, receipts, None).await.unwrap();
     }
 }
 

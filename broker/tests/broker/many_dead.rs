@@ -1,6 +1,7 @@
 //! More dead messages than memory keeps. The simulator tries the same with a few messages, through crashes and failovers.
 
 use crate::backup::{save, serve};
+use broker_tests::common;
 use broker_tests::common::{message, name, text};
 use broker_tests::scene::{Scene, of, receipts};
 use broker_tests::served::Served;
@@ -23,7 +24,7 @@ async fn reject_all(scene: &Scene) {
         let Some(first) = got.first() else { return };
         let error = format!("error of {}", first.message.seq);
         let (broker, queue) = (&scene.broker, &scene.queue);
-        broker.settle_with_error(queue, Verb::Reject, receipts(&got), Some(&error)).await.unwrap();
+        common::settle(&broker, queue, Verb::Reject, receipts(&got), Some(&error)).await.unwrap();
         scene.clock.advance(Duration::from_millis(1));
     }
 }

@@ -1,5 +1,6 @@
 //! One message by its number: looked at, and cancelled.
 
+use broker_tests::common;
 use broker_tests::common::{
     ack, declare, message, name, no_backoff, options, publish, receive, start, text,
 };
@@ -32,7 +33,7 @@ async fn counts(broker: &Broker, queue: &QueueName) -> Counts {
 async fn reject(broker: &Broker, queue: &QueueName) -> Seq {
     let got = receive(broker, queue, 1, SOON).await.remove(0);
     let (verb, error) = (Verb::Reject, Some("no such address"));
-    let settled = broker.settle_with_error(queue, verb, vec![got.receipt], error).await;
+    let settled = common::settle(&broker, queue, verb, vec![got.receipt], error).await;
     assert_eq!(settled.unwrap(), [Settled::Done]);
     got.message.seq
 }
@@ -133,7 +134,10 @@ async fn what_is_in_flight_is_not_cancelled_until_it_comes_back() {
     assert_eq!(fault.kind(), FaultKind::MessageInFlight);
     assert!(fault.to_string().contains("in flight"), "{fault}");
     let receipt = vec![got.receipt.clone()];
-    assert_eq!(broker.settle(&jobs, Verb::Nack, receipt).await.unwrap(), [Settled::Done]);
+    assert_eq!(
+        common::settle(&broker, &jobs, Verb::Nack, receipt, None).await.unwrap(),
+        [Settled::Done]
+    );
     assert_eq!(broker.cancel(&jobs, Seq(1)).await.unwrap().was, MessageState::Ready);
     assert_eq!(ack(&broker, &jobs, &got.receipt).await, Settled::Gone);
     assert_eq!(counts(&broker, &jobs).await, Counts::default());

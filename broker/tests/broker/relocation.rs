@@ -27,7 +27,7 @@ async fn traffic(broker: &Broker, queue: &QueueName) {
             let got = receive(broker, queue, left, SOON).await;
             left -= got.len();
             let receipts = got.into_iter().map(|one| one.receipt).collect();
-            broker.settle(queue, Verb::Ack, receipts).await.unwrap();
+            common::settle(&broker, queue, Verb::Ack, receipts, None).await.unwrap();
         }
     }
 }
@@ -75,7 +75,10 @@ async fn q1_space_comes_back_behind_messages_that_nobody_finishes() {
         traffic(&broker, &jobs).await;
         few_files_are_left(&broker, &jobs).await;
         let receipt = |at: usize| vec![first[at].receipt.clone()];
-        assert_eq!(broker.settle(&jobs, Verb::Reject, receipt(2)).await.unwrap(), [Settled::Done]);
+        assert_eq!(
+            common::settle(&broker, &jobs, Verb::Reject, receipt(2), None).await.unwrap(),
+            [Settled::Done]
+        );
         for round in 0..3 {
             broker = crash_and_start(&fs, seed + round).await;
             traffic(&broker, &jobs).await;
@@ -87,7 +90,10 @@ async fn q1_space_comes_back_behind_messages_that_nobody_finishes() {
         assert_eq!(ack(&broker, &jobs, &first[0].receipt).await, Settled::Done);
         publish(&broker, &jobs, "new").await;
         let both = vec![first[3].receipt.clone(), first[1].receipt.clone()];
-        assert_eq!(broker.settle(&jobs, Verb::Nack, both).await.unwrap(), [Settled::Done; 2]);
+        assert_eq!(
+            common::settle(&broker, &jobs, Verb::Nack, both, None).await.unwrap(),
+            [Settled::Done; 2]
+        );
         assert_eq!(broker.peek(&jobs, 1).await.unwrap()[0].seq, first[1].message.seq);
         let mut again = Vec::new();
         while again.len() < 3 {

@@ -5,7 +5,8 @@ use broker_tests::common::{ask, disk, message, name, no_backoff, on_disk, text};
 use broker_tests::served::Served;
 use plimsoll_broker::access::{Grant, Right, Secret};
 use plimsoll_broker::api::{
-    Band, Declaration, Delivered, Fault, FaultKind, HoldScope, NewMessage, Seq, Settled, Verb,
+    Band, Declaration, Delivered, Fault, FaultKind, HoldScope, NewMessage, Seq, Settle, Settled,
+    Verb,
 };
 use plimsoll_broker::broker::{Broker, ClusterOptions, Received};
 use plimsoll_broker::name::QueueName;
@@ -147,7 +148,7 @@ async fn call(caller: &Caller, operation: &str) -> Result<(), Error> {
         "Queues" => caller.queues(None, 9).await.map(drop),
         "Show" => caller.show(jobs).await.map(drop),
         "Explain" => caller.explain(jobs).await.map(drop),
-        "QueueHistory" => caller.queue_history(jobs).await.map(drop),
+        "QueueHistory" => caller.queue_history(jobs, false).await.map(drop),
         "Budget" => caller.rate_budget().await.map(drop),
         "Consumers" => caller.consumers(jobs).await.map(drop),
         "Attention" => caller.attention().await.map(drop),
@@ -174,10 +175,13 @@ async fn call(caller: &Caller, operation: &str) -> Result<(), Error> {
         "Receive" => caller.receive(jobs, ask(1, now), None).await.map(drop),
         "Stream" => caller.subscribe(jobs, subscribe("s", 0)).await.map(drop),
         "EndStream" => caller.end_subscription(jobs, "s".to_owned(), None).await.map(drop),
-        "Ack" => caller.settle(jobs, Verb::Ack, receipts, None).await.map(drop),
+        "Ack" => caller.settle(jobs, Settle::new(Verb::Ack, receipts)).await.map(drop),
         "Nack" => {
             let time = Duration::from_millis(1);
-            caller.nack_and_hold(jobs, receipts, HoldScope::Key, time).await.map(drop)
+            caller
+                .settle(jobs, Settle::holding(receipts, Some(HoldScope::Key), time))
+                .await
+                .map(drop)
         }
         "Declare" => caller.declare(jobs, no_backoff(), Vec::new(), None).await.map(drop),
         "Change" => caller.change(jobs, json!({}), None).await.map(drop),
@@ -338,8 +342,9 @@ async fn consume(caller: &Caller, queue: &QueueName) -> Result<(), Error> {
     assert!(was_open && matches!(end, Some(End::Requested)), "{end:?}");
     let got = inbox.0.into_inner().unwrap();
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["1", "2"]);
-    let settled = caller.settle(queue, Verb::Ack, vec![got[0].receipt.clone()], None).await?;
-    assert_eq!(settled, [Settled::Done]);
+    let settled =
+        caller.settle(queue, Settle::new(Verb::Ack, vec![got[0].receipt.clone()])).await?;
+    assert_eq!(settled.results, [Settled::Done]);
     let again = caller.receive(queue, ask(1, LONG), None).await?.messages.remove(0);
     assert_eq!((text(&again), again.attempts), ("2", 1));
     Ok(())

@@ -1,6 +1,7 @@
 //! A disk that takes no events for a while: who waits is told, nothing is promised that cannot be kept, and it goes on by itself.
 
 use broker_tests::clock::Clock;
+use broker_tests::common;
 use broker_tests::common::{
     ack, ask, declare, disk, events_written, message, name, on_disk, publish, receive, text,
 };
@@ -45,7 +46,7 @@ async fn q7_while_no_event_can_be_written_receivers_are_told_so() {
     let longer = Verb::Extend(Duration::from_secs(600));
     let mut last = Ok(Vec::new());
     for _ in 0..10_000 {
-        last = broker.settle(&jobs, longer, vec![held[0].receipt.clone()]).await;
+        last = common::settle(&broker, &jobs, longer, vec![held[0].receipt.clone()], None).await;
         if last.is_err() {
             break;
         }
@@ -142,7 +143,7 @@ async fn marks_that_find_no_space_are_tried_again_with_pauses() {
             break;
         }
         let receipts = got.into_iter().map(|delivered| delivered.receipt).collect();
-        broker.settle(&jobs, Verb::Ack, receipts).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Ack, receipts, None).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let tries = fs.trace().iter().filter(|op| op.kind == OpKind::Create).count();

@@ -166,7 +166,7 @@ async fn q1_a_shard_whose_first_events_are_missing_does_not_start() {
     publish(&broker, &jobs, "message").await;
     let got = common::receive(&broker, &jobs, 1, Duration::from_secs(5)).await;
     let longer = Verb::Extend(Duration::from_secs(600));
-    broker.settle(&jobs, longer, vec![got[0].receipt.clone()]).await.unwrap();
+    common::settle(&broker, &jobs, longer, vec![got[0].receipt.clone()], None).await.unwrap();
     broker.stop().await;
     drop(broker);
     // The same extension again and again, until its files are many; then all but the last are gone.

@@ -22,7 +22,7 @@ async fn reject(broker: &Broker, count: usize) {
         let got = receive(broker, &name("jobs"), 1, SOON).await;
         let receipt = vec![got[0].receipt.clone()];
         let error = Some("no such address");
-        let done = broker.settle_with_error(&name("jobs"), Verb::Reject, receipt, error).await;
+        let done = common::settle(&broker, &name("jobs"), Verb::Reject, receipt, error).await;
         assert_eq!(done.unwrap(), [Settled::Done]);
     }
 }
@@ -129,7 +129,7 @@ async fn q1_a_dead_letter_is_redriven_or_moved_and_not_both() {
     while count(&broker, &jobs).await.dead < MESSAGES {
         let got = receive(&broker, &jobs, 32, SOON).await;
         let receipts = got.into_iter().map(|one| one.receipt).collect();
-        broker.settle(&jobs, Verb::Reject, receipts).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Reject, receipts, None).await.unwrap();
     }
     fs.record(true);
     broker.declare(&jobs, to("grave"), Some(1)).await.unwrap();

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use plimsoll::fs::sim::SimFileSystem;
-use plimsoll_broker::api::{Delivered, NewMessage, QueueSettings, Receive, Settled, Verb};
+use plimsoll_broker::api::{
+    Delivered, Fault, NewMessage, QueueSettings, Receive, Settle, Settled, Verb,
+};
 use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
 use plimsoll_broker::name::QueueName;
 use std::path::{Path, PathBuf};
@@ -80,7 +82,7 @@ pub async fn publish(broker: &Broker, queue: &QueueName, payload: &str) -> u64 {
 
 /// Waits for all events so far. A publish does not, so a fault that is injected after it may meet one of them.
 pub async fn events_written(broker: &Broker, queue: &QueueName) {
-    broker.settle(queue, Verb::Ack, vec![String::new()]).await.unwrap();
+    settle(&broker, queue, Verb::Ack, vec![String::new()], None).await.unwrap();
 }
 
 /// Receives, and takes them over.
@@ -96,9 +98,21 @@ pub async fn receive(
 }
 
 pub async fn ack(broker: &Broker, queue: &QueueName, receipt: &str) -> Settled {
-    broker.settle(queue, Verb::Ack, vec![receipt.to_owned()]).await.unwrap()[0]
+    settle(&broker, queue, Verb::Ack, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 pub fn text(delivered: &Delivered) -> &str {
     std::str::from_utf8(&delivered.message.content.payload).unwrap()
+}
+
+/// Settles deliveries, with an error if one is given.
+pub async fn settle(
+    broker: &Broker,
+    queue: &QueueName,
+    verb: Verb,
+    receipts: Vec<String>,
+    error: Option<&str>,
+) -> Result<Vec<Settled>, Fault> {
+    let request = Settle { error: error.map(str::to_owned), ..Settle::new(verb, receipts) };
+    Ok(broker.settle(queue, request).await?.results)
 }

@@ -7,7 +7,7 @@ use plimsoll::{Log, LogName, Node};
 use plimsoll_broker::api::{
     Declaration, Delivered, NewMessage, QueueThrottles, Settled, Throttle, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions, ExtraOptions, Received};
+use plimsoll_broker::broker::{Broker, BrokerOptions, Received};
 use plimsoll_broker::event::{Entry, Event};
 use plimsoll_broker::name::QueueName;
 use serde_json::{Value, json};
@@ -57,8 +57,6 @@ pub struct Scene {
     pub queue: QueueName,
     pub clock: Arc<StillClock>,
     pub fs: SimFileSystem,
-    /// For the next start.
-    pub extra: ExtraOptions,
     pub options: BrokerOptions,
 }
 
@@ -78,9 +76,7 @@ impl Scene {
         clock.set_in(&mut options);
         change(&mut options);
         let broker = Broker::start(options.clone()).await.unwrap();
-        Self { broker, queue: name("jobs"), clock, fs, extra: ExtraOptions::default(), options }
-            .beside("jobs", settings)
-            .await
+        Self { broker, queue: name("jobs"), clock, fs, options }.beside("jobs", settings).await
     }
 
     /// Another queue of the same broker.
@@ -101,8 +97,7 @@ impl Scene {
         self.fs = left.process();
         self.options.fs = Some(Arc::new(self.fs.clone()));
         self.options.clock = Some(Arc::<StillClock>::clone(&self.clock));
-        self.broker =
-            Broker::start_with(self.options.clone(), self.extra.clone(), None).await.unwrap();
+        self.broker = Broker::start(self.options.clone()).await.unwrap();
     }
 
     /// Stops the broker, and opens one of its logs.
@@ -189,7 +184,10 @@ impl Scene {
 
     pub async fn settle(&self, verb: Verb, got: &[Delivered]) {
         for some in got.chunks(1_000) {
-            let results = self.broker.settle(&self.queue, verb, receipts(some)).await.unwrap();
+            let results =
+                crate::common::settle(&self.broker, &self.queue, verb, receipts(some), None)
+                    .await
+                    .unwrap();
             assert_eq!(results, vec![Settled::Done; some.len()]);
         }
     }

@@ -3,7 +3,7 @@
 use super::keep::TOGETHER;
 use super::log::Reader;
 use super::logs::{List, Name};
-use super::{Mirror, Mirrors, Replica, State, lock, op};
+use super::{Mirror, Mirrors, Replica, State, op};
 use crate::id::{GroupId, NodeId, ShardId};
 use crate::member::{GroupView, Member};
 use crate::net::{Guest, Purpose, Running, Visit, receive, send};
@@ -337,7 +337,7 @@ async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Option<Part>> {
 
 /// Writes a batch, whose logs wait for their syncs together. Says whether all of it was still wanted. Blocks.
 fn store(mirror: &Mirror, batch: &[Fetched]) -> Result<bool, String> {
-    let _alone = lock(&mirror.writing);
+    let _alone = mirror.writing.lock();
     let stage = |Fetched { name, first, records, .. }: &Fetched| {
         mirror.stage(name, &mirror.local_for(name, *first)?, *first, records)
     };

@@ -2,7 +2,7 @@
 
 use super::files::Local;
 use super::logs::{Held, List, Name};
-use super::{Mirror, State, lock};
+use super::{Mirror, State};
 use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ fn truncate(name: &str, local: &Local, floor: u64) -> Result<(), String> {
 
 impl Mirror {
     pub(super) fn round(&self) -> Result<(), String> {
-        let _alone = lock(&self.writing);
+        let _alone = self.writing.lock();
         let (applied, changed, strays) = {
             let mut state = self.state();
             let now = SystemClock.elapsed();
@@ -116,14 +116,14 @@ impl Mirror {
 
     /// The part of a round that makes room. The next round does it again, and reports what fails.
     fn free_changed(&self) -> Result<(), String> {
-        let _alone = lock(&self.writing);
+        let _alone = self.writing.lock();
         let changed = self.state().logs.as_ref().map(|logs| logs.changed().clone());
         changed.iter().flatten().try_for_each(|name| self.free(name))
     }
 
     /// Frees what another copy knows to be truncated or deleted. A copy without room is sent no entries, and would never learn of that.
     pub(super) fn prune(&self, list: List) -> Result<(), String> {
-        let _alone = lock(&self.writing);
+        let _alone = self.writing.lock();
         let floors: BTreeMap<_, _> =
             list.logs.into_iter().map(|(name, range)| (name, range.start)).collect();
         let locals = self.state().locals.clone();

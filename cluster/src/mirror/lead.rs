@@ -4,17 +4,18 @@
 //! ones of its term.
 
 use super::log::Log;
-use super::{Mirror, Replica, lock, op};
+use super::{Mirror, Replica, op};
 use crate::TICK;
 use crate::levels::Limited;
 use crate::member::{Class, Member, Refusal};
 use crate::net::Running;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use plimsoll::error::{AppendError, CommitError, CommitFailure, Outcome, Stopped};
 use plimsoll::permit::Decision;
 use plimsoll::{Appended, Level, LimitReason, LogName, Offset, WriteClass};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -105,7 +106,7 @@ impl Lead {
     }
 
     pub(super) fn staged(&self) -> MutexGuard<'_, Staged> {
-        lock(&self.0.staged)
+        self.0.staged.lock()
     }
 
     /// Whether it is over. Every change fails then.
@@ -322,7 +323,7 @@ impl Lead {
     /// Blocks until an entry is applied, or the term ends.
     pub(super) fn block<'a>(&self, mut staged: MutexGuard<'a, Staged>) -> MutexGuard<'a, Staged> {
         staged.blocked += 1;
-        let mut staged = self.0.confirmed.wait(staged).unwrap_or_else(PoisonError::into_inner);
+        self.0.confirmed.wait(&mut staged);
         staged.blocked -= 1;
         staged
     }

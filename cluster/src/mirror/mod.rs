@@ -32,11 +32,12 @@ use crate::witness::Shortfall;
 use bytes::Bytes;
 use files::Local;
 use logs::{List, Logs, Name};
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::{Level, Node};
 use repair::Damage;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -191,13 +192,9 @@ struct Mirror {
     leads: watch::Sender<Option<u64>>,
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Mirror {
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Damage explains a failure, and ends when it is repaired or freed. Nothing says when another cause has ended.

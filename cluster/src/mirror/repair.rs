@@ -5,7 +5,7 @@
 use super::files::Local;
 use super::keep::SETTLED;
 use super::logs::Name;
-use super::{Mirror, Mirrors, Replica, State, fetch, lock, op};
+use super::{Mirror, Mirrors, Replica, State, fetch, op};
 use crate::net::{Purpose, Running};
 use crate::planted::{self, Fault};
 use plimsoll::clock::{Clock, SystemClock};
@@ -204,7 +204,7 @@ impl Mirror {
 
     /// Deletes a damaged log. Its records are fetched as any that a copy lacks. Blocks.
     fn give_up(&self, name: &Name, damage: &Damage) -> Result<(), String> {
-        let _alone = lock(&self.writing);
+        let _alone = self.writing.lock();
         self.delete(name, |state| state.has(name, damage))?;
         let mut state = self.state();
         state.logs.iter_mut().for_each(|logs| logs.touch(name.clone()));

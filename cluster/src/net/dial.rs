@@ -5,10 +5,11 @@
 
 use super::greeting::{Greeter, Hello, Verdict, Wanted};
 use super::{Options, Secret, Visit, receive, send};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
@@ -56,7 +57,7 @@ impl Dialer {
             return Ok(vec![address]);
         }
         let name = {
-            let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut names = self.names.lock();
             names.entry(address.to_owned()).or_default().clone()
         };
         let mut looked_up = name.subscribe();

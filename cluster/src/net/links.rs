@@ -6,9 +6,10 @@ use super::{receive, send};
 use crate::buffers::Buffers;
 use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,10 +31,8 @@ const STRANGERS_MAX: usize = 128;
 pub enum Purpose {
     /// A copy fetches records that it lacks.
     Fetch = u32::MAX,
-    /// Requests of clients are passed on.
+    /// Nodes call each other.
     Requests = u32::MAX - 1,
-    /// Messages move between queues of different shards.
-    Transfers = u32::MAX - 2,
 }
 
 /// Such a connection, at the node that has opened it.
@@ -85,7 +84,7 @@ pub(super) type Failures = Arc<Mutex<BTreeMap<(String, Wanted), String>>>;
 
 /// The failure at an address, for one node or for any.
 pub(super) fn failure(all: &Failures, address: &str, wanted: Option<Wanted>) -> Option<String> {
-    let all = all.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = all.lock();
     let is_it = |(at, of): &(String, Wanted)| at == address && wanted.is_none_or(|one| one == *of);
     all.iter().find(|(key, _)| is_it(key)).map(|(_, why)| why.clone())
 }
@@ -193,7 +192,7 @@ async fn carry(
     failures: Failures,
 ) {
     let note = |why: Option<io::Error>| {
-        let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = failures.lock();
         match why {
             Some(why) if failures.insert((address.clone(), wanted), why.to_string()).is_none() => {
                 // A node is listed a moment before it hears its welcome.
@@ -329,9 +328,8 @@ async fn read(
         send(&mut stream, &(greeter.hello(), verdict)).await?;
     }
     let mut len = timeout(IDLE, stream.read_u32_le()).await??;
-    if let Some(purpose) = [Purpose::Fetch, Purpose::Requests, Purpose::Transfers]
-        .into_iter()
-        .find(|of| *of as u32 == len)
+    if let Some(purpose) =
+        [Purpose::Fetch, Purpose::Requests].into_iter().find(|of| *of as u32 == len)
     {
         return welcome(stream, purpose, &greeter, guests).await;
     }

@@ -11,7 +11,7 @@ use crate::time::{self, moment};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundState, Hit};
+use plimsoll_broker::api::{FoundMessage, FoundState};
 use plimsoll_broker::http::responses::DeadResponse;
 
 const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
@@ -108,7 +108,7 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
     }
 }
 
-fn list(view: &View, name: &str, said: &DeadResponse, hits: &[Hit]) -> Markup {
+fn list(view: &View, name: &str, said: &DeadResponse, hits: &[FoundMessage]) -> Markup {
     let total = said.total;
     let matching = said.matching.unwrap_or(total);
     let fields = FIELDS.map(|field| (field, view.query.get(field)));

@@ -11,7 +11,7 @@ use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Hit, Running, Trace};
+use plimsoll_broker::api::{FoundMessage, Running, Trace};
 use plimsoll_broker::http::responses::{MessageOut, OneMessageResponse, QueueResponse};
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_
     let attempts = u64::from(one.message.attempts.unwrap_or(0));
     let until =
         html! { @if let Some(ms) = one.until_ms { (moment(ms)) ", " (relative(ms, view.now_ms)) } };
-    let reasons = |hits: &Vec<Hit>| {
+    let reasons = |hits: &Vec<FoundMessage>| {
         html! {
             @for of in hits.iter().flat_map(|hit| &hit.waits) {
                 @let level = if matches!(&*of.reason, "in_line" | "group") { "idle" } else { "soft" };

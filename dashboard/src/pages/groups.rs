@@ -7,7 +7,7 @@ use crate::params::{queue_api, url};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundState, Hit};
+use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundMessage, FoundState};
 
 /// The `most` largest groups. A queue without dead messages shows nothing.
 pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {
@@ -37,7 +37,7 @@ pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {
     })
 }
 
-fn row(view: &View, name: &str, group: &DeadGroup, last: &[Hit]) -> Markup {
+fn row(view: &View, name: &str, group: &DeadGroup, last: &[FoundMessage]) -> Markup {
     let error = if group.group.is_empty() {
         html! { "No error was given" }
     } else {

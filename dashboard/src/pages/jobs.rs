@@ -8,7 +8,7 @@ use crate::text::{line, start, visible};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundState, Hit, Hits};
+use plimsoll_broker::api::{Found, FoundMessage, FoundState};
 use std::collections::BTreeSet;
 
 /// The message's own page has the whole name.
@@ -17,15 +17,15 @@ const NAME_SHOWN: usize = 80;
 pub(super) const UNREADABLE: &str = "unreadable";
 
 /// What a search knows of these messages. A refresh reads no message, so it asks only for kept outcomes.
-pub(super) async fn look_up(view: &View, queue: &str, ids: &[&str]) -> Answer<Vec<Hit>> {
+pub(super) async fn look_up(view: &View, queue: &str, ids: &[&str]) -> Answer<Vec<FoundMessage>> {
     let state = if view.is_page() { "" } else { FoundState::Finished.name() };
     let path = url(&queue_api(queue, "/search"), &[("ids", &ids.join(",")), ("state", state)]);
-    let found = view.get_if::<Hits>(view.may(Right::Consume) && !ids.is_empty(), &path).await;
+    let found = view.get_if::<Found>(view.may(Right::Consume) && !ids.is_empty(), &path).await;
     Ok(found.transpose()?.unwrap_or_default().messages)
 }
 
-pub(super) fn name_among<'a>(hits: &'a [Hit], id: &str) -> Option<&'a str> {
-    hits.iter().find(|hit| hit.base.id == id)?.job.as_deref()
+pub(super) fn name_among<'a>(hits: &'a [FoundMessage], id: &str) -> Option<&'a str> {
+    hits.iter().find(|hit| hit.id == id)?.job.as_deref()
 }
 
 pub(super) fn name(whole: &str) -> Markup {
@@ -45,7 +45,7 @@ pub(super) fn wanted(view: &View) -> &str {
 }
 
 /// Takes a job's name, and suggests those on the page.
-pub(super) fn field<'a>(view: &View, hits: impl IntoIterator<Item = &'a Hit>) -> Markup {
+pub(super) fn field<'a>(view: &View, hits: impl IntoIterator<Item = &'a FoundMessage>) -> Markup {
     let names: BTreeSet<_> = hits.into_iter().filter_map(|hit| hit.job.as_deref()).collect();
     // A suggestion cannot show a hidden character as an escape, since it must match the name.
     let names = names.into_iter().filter(|name| visible(name) == *name);
@@ -56,7 +56,7 @@ pub(super) fn field<'a>(view: &View, hits: impl IntoIterator<Item = &'a Hit>) ->
 }
 
 /// Narrows a tab to one name.
-pub(super) fn filter(view: &View, queue: &str, state: FoundState, hits: &[Hit]) -> Markup {
+pub(super) fn filter(view: &View, queue: &str, state: FoundState, hits: &[FoundMessage]) -> Markup {
     html! {
         @if view.may(Right::Consume) {
             form.fields action="/ui/queue" role="search" {

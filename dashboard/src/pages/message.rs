@@ -13,7 +13,7 @@ use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Hit, job_name};
+use plimsoll_broker::api::{FoundMessage, job_name};
 use plimsoll_broker::http::responses::{
     MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut,
 };
@@ -138,7 +138,7 @@ fn finished(
     view: &View,
     name: &str,
     outcome: &OutcomeResponse,
-    kept: &Hit,
+    kept: &FoundMessage,
     failure: &Markup,
 ) -> Page {
     let result = outcome.result.as_ref().map(|result| result.get());
@@ -149,12 +149,12 @@ fn finished(
             (fact("Attempts", Some(&outcome.attempts.to_string())))
             (fact("Consumer", outcome.consumer.as_deref()))
             (fact("Why it died", outcome.reason.as_deref()))
-            (fact("Correlation id", kept.base.correlation_id.as_deref()))
+            (fact("Correlation id", kept.correlation_id.as_deref()))
             (time("Finished", outcome.at_ms))
         } }
         (failure)
         @if let Some(result) = result { section #result.card { h2 { "Result" } (block(result)) } }
-        @if let Some(start) = &kept.base.preview { section.card { h2 { "Start of the payload" } (block(start)) } }
+        @if let Some(start) = &kept.preview { section.card { h2 { "Start of the payload" } (block(start)) } }
     };
     Page::new(TITLE, content)
 }

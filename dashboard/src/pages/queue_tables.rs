@@ -10,7 +10,7 @@ use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::Hit;
+use plimsoll_broker::api::FoundMessage;
 use plimsoll_broker::http::responses::{ConsumersResponse, FinishedResponse, QueueResponse};
 
 const CONSUMERS_SHOWN: usize = 50;
@@ -114,7 +114,7 @@ pub(super) async fn finished(view: &View, queue: &QueueResponse) -> Markup {
     shown(said.as_ref(), "The finished messages", &|said| outcomes(view, said, &hits))
 }
 
-fn outcomes(view: &View, said: &FinishedResponse, hits: &[Hit]) -> Markup {
+fn outcomes(view: &View, said: &FinishedResponse, hits: &[FoundMessage]) -> Markup {
     let rows = html! {
         @for item in &said.finished {
             tr data-key={ (item.id) " " (item.at_ms.unwrap_or(0)) } {

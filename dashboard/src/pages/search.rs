@@ -11,7 +11,7 @@ use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::Hit;
+use plimsoll_broker::api::FoundMessage;
 use plimsoll_broker::http::responses::QueuesResponse;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ const WAYS: [(&str, &str); 3] = [
 /// What the search has come to.
 #[derive(Default)]
 struct Progress {
-    found: Vec<(String, Hit)>,
+    found: Vec<(String, FoundMessage)>,
     /// It looks for the text inside longer words, which comes after whole values.
     is_inside: bool,
     /// It has left out such a message.
@@ -131,7 +131,7 @@ async fn search(view: &View, text: &str, is_inside: bool) -> Result<Progress, Pr
                 Ok(step) => {
                     progress.scanned += step.scanned;
                     progress.unreadable += step.unreadable;
-                    progress.more_inside |= step.more_inside == Some(true);
+                    progress.more_inside |= step.more_inside;
                     progress.found.extend(step.messages.into_iter().map(|of| (name.clone(), of)));
                     step.next
                 }

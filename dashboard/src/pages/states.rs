@@ -10,7 +10,7 @@ use crate::time::{moment, relative};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundMessage, FoundState, Hit, Hits};
+use plimsoll_broker::api::{Found, FoundMessage, FoundState};
 use plimsoll_broker::http::responses::QueueResponse;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub(super) async fn step(
     name: &str,
     limit: usize,
     fields: &[(&str, &str)],
-) -> Answer<Hits> {
+) -> Answer<Found> {
     let is_finished = fields.contains(&("state", FoundState::Finished.name()));
     let order = if is_finished { "&order=newest" } else { "" };
     let path = url(&queue_api(name, &format!("/search?limit={limit}{order}")), fields);
@@ -73,7 +73,7 @@ pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) 
         FoundState::Dead => "Dead",
         FoundState::Finished => "Finished, newest first",
     };
-    let list = |found: &Hits| {
+    let list = |found: &Found| {
         let rows: Vec<_> = found.messages.iter().map(|message| (name, message)).collect();
         html! {
             @if !rows.is_empty() {
@@ -111,10 +111,10 @@ pub(super) fn damaged(count: u64) -> Markup {
 pub(super) fn messages(
     view: &View,
     caption: &str,
-    rows: &[(&str, &Hit)],
+    rows: &[(&str, &FoundMessage)],
     names_queue: bool,
 ) -> Markup {
-    let has_errors = rows.iter().any(|(_, hit)| hit.base.error.is_some());
+    let has_errors = rows.iter().any(|(_, hit)| hit.error.is_some());
     let text = view.query.get("q").trim();
     let may_read = view.may(Right::Consume);
     let heads = [
@@ -128,7 +128,7 @@ pub(super) fn messages(
     let heads: Vec<_> =
         heads.iter().filter(|(_, is_shown)| *is_shown).map(|(head, _)| *head).collect();
     let rows = html! {
-        @for (name, Hit { base: message, job, matched, running, .. }) in rows {
+        @for (name, message @ FoundMessage { job, matched, running, .. }) in rows {
             tr {
                 th.job scope="row" { (jobs::link(view, name, &message.id, job.as_deref())) }
                 @if names_queue { td.name data-label="in" { (queue_link(name)) } }

@@ -4,10 +4,10 @@ use super::{Digest, Grant, Right, Token};
 use crate::api::AttentionItem;
 use crate::boot::Time;
 use crate::share::{Tenancy, Tenant, Who};
-use crate::task::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -125,7 +125,9 @@ impl Keyring {
     /// The principal of a request that another node has admitted. If this node knows its token too, a revocation ends it here.
     pub(crate) fn vouched(&self, grant: Grant, digest: Option<Digest>) -> Arc<Principal> {
         let known = match &digest {
-            Some(digest) => lock(&self.principals)
+            Some(digest) => self
+                .principals
+                .lock()
                 .stored
                 .get(digest)
                 .map(|(_, principal)| Arc::clone(principal)),
@@ -135,19 +137,20 @@ impl Keyring {
     }
 
     pub(crate) fn is_configured(&self, principal: &Arc<Principal>) -> bool {
-        lock(&self.principals)
+        self.principals
+            .lock()
             .configured
             .as_ref()
             .is_some_and(|(_, own)| Arc::ptr_eq(own, principal))
     }
 
     pub(crate) fn is_stored(&self, digest: &Digest) -> bool {
-        lock(&self.principals).stored.contains_key(digest)
+        self.principals.lock().stored.contains_key(digest)
     }
 
     /// About what the stored tokens take, with their tenants, their entries in the audit log and their copies in the catalogue.
     pub(crate) fn memory(&self) -> usize {
-        lock(&self.principals).stored.len() * 2_048
+        self.principals.lock().stored.len() * 2_048
     }
 
     pub(crate) fn needs_tokens(&self) -> bool {
@@ -163,7 +166,7 @@ impl Keyring {
         // A token that was read from a file may have its byte-order mark and its line end.
         let digest =
             Digest::of(secret.strip_prefix(b"\xef\xbb\xbf").unwrap_or(secret).trim_ascii());
-        let principals = lock(&self.principals);
+        let principals = self.principals.lock();
         let principal = match &principals.configured {
             Some((configured, principal)) if *configured == digest => principal,
             _ => &principals.stored.get(&digest)?.1,
@@ -179,13 +182,13 @@ impl Keyring {
             let may_take = grant.has(Right::Declare) || grant.has(Right::Consume);
             self.tenancy.add_tenant(key, tenant, &grant.prefix, may_take);
         }
-        lock(&self.principals).stored.insert(token.sha256, (token, principal));
+        self.principals.lock().stored.insert(token.sha256, (token, principal));
         self.require_tokens();
     }
 
     /// Ends a token at once. It stays in the list until it is removed.
     pub(crate) fn revoke(&self, id: &str) {
-        if let Some((_, principal)) = Digest::find(&lock(&self.principals).stored, id) {
+        if let Some((_, principal)) = Digest::find(&self.principals.lock().stored, id) {
             principal.revoke();
         }
     }
@@ -193,7 +196,7 @@ impl Keyring {
     /// Ends the open requests of expired tokens, after a jump of the wall clock.
     pub(crate) fn wake_expired(&self) {
         let now_ms = self.time.wall_ms();
-        for (token, principal) in lock(&self.principals).stored.values() {
+        for (token, principal) in self.principals.lock().stored.values() {
             if token.grant.expires_ms.is_some_and(|end| end <= now_ms) {
                 principal.revoked.notify_waiters();
             }
@@ -201,7 +204,7 @@ impl Keyring {
     }
 
     pub(crate) fn remove(&self, digest: &Digest) {
-        let Some((token, principal)) = lock(&self.principals).stored.remove(digest) else { return };
+        let Some((token, principal)) = self.principals.lock().stored.remove(digest) else { return };
         self.tenancy.remove(
             (token.created_ms, digest.number()),
             principal.who(),
@@ -211,7 +214,7 @@ impl Keyring {
 
     /// Sets the admin token of the settings, and ends the one before it.
     pub(crate) fn configure(&self, digest: Digest) {
-        let Principals { configured, refused, .. } = &mut *lock(&self.principals);
+        let Principals { configured, refused, .. } = &mut *self.principals.lock();
         *refused = None;
         if let Some((_, old)) = configured.take_if(|(old, _)| *old != digest) {
             old.revoke();
@@ -223,7 +226,7 @@ impl Keyring {
 
     /// Notes why the admin token of the settings stays the old one. Returns whether that is news.
     pub(crate) fn keep_configured(&self, why: &str) -> bool {
-        let refused = &mut lock(&self.principals).refused;
+        let refused = &mut self.principals.lock().refused;
         let is_news = refused.as_ref().is_none_or(|(_, before)| before != why);
         if is_news {
             *refused = Some((self.time.wall_ms(), why.to_owned()));
@@ -232,7 +235,7 @@ impl Keyring {
     }
 
     pub(crate) fn attention(&self) -> Option<AttentionItem> {
-        let (since_ms, why) = lock(&self.principals).refused.clone()?;
+        let (since_ms, why) = self.principals.lock().refused.clone()?;
         let detail = format!("the old admin token is still valid: {why}");
         Some(AttentionItem::new("admin_token", "soft", since_ms, detail))
     }
@@ -240,7 +243,7 @@ impl Keyring {
     /// The stored tokens, the oldest first.
     pub(crate) fn tokens(&self) -> Vec<Token> {
         let mut tokens: Vec<_> =
-            lock(&self.principals).stored.values().map(|(of, _)| of.clone()).collect();
+            self.principals.lock().stored.values().map(|(of, _)| of.clone()).collect();
         tokens.sort_by_key(|token| token.created_ms);
         tokens
     }

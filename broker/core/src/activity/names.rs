@@ -4,9 +4,9 @@ use super::job::{JobKey, Record, Report};
 use crate::api::{ByQueue, QueueId};
 use crate::name::QueueName;
 use crate::share::{Charge, MemoryAccount, Sharer, Tenancy, Use};
-use crate::task::lock;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The most bytes of a name. The rest is cut off.
 const NAME_MAX: usize = 128;
@@ -117,7 +117,7 @@ impl JobNames {
     pub(crate) fn forget_idle(&mut self, now_ms: u64) {
         let is_kept = |job: &Arc<Job>, kept: u64| {
             Arc::strong_count(job) > 1
-                || (now_ms / 1_000).abs_diff(lock(&job.record).last_active()) < kept
+                || (now_ms / 1_000).abs_diff(job.record.lock().last_active()) < kept
         };
         let (free, used) = (self.free(), &self.used);
         self.queues.retain(|_, queue| {
@@ -162,7 +162,7 @@ impl Listed {
     }
 
     pub(crate) fn report(&self, from: u64, with_points: bool) -> Report {
-        lock(&self.1.record).report(self.key(), from, with_points)
+        self.1.record.lock().report(self.key(), from, with_points)
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
         let queue = (QueueId(queue.0), queue.1);
         let job =
             names.find(queue.0, name).unwrap_or_else(|| names.add(queue, name, None, tenancy));
-        lock(&job.record).deliver(NOW_MS, None);
+        job.record.lock().deliver(NOW_MS, None);
         job.name.is_some()
     }
 

@@ -1,8 +1,6 @@
-//! Settings that are each within their bounds, but defeat each other. Released versions accept them, so they get a warning and no error.
+//! Settings that are each within their bounds, but defeat each other. They get a warning, and no error.
 
-use super::{
-    ExtraSettings, OrderingKeyMissing, Overflow, QueueConfig, QueueSettings, Rates, WhenDuplicate,
-};
+use super::{OrderingKeyMissing, Overflow, QueueSettings, Rates, WhenDuplicate};
 
 /// The default of `retry_delay_max_ms`.
 pub(super) const RETRY_DELAY_MAX_MS: u64 = 3_600_000;
@@ -19,10 +17,6 @@ impl QueueSettings {
     /// A sentence for each setting that others keep from working as it says.
     #[must_use]
     pub fn contradictions(&self) -> Vec<String> {
-        self.contradictions_with(&ExtraSettings::default())
-    }
-
-    pub(crate) fn contradictions_with(&self, extra: &ExtraSettings) -> Vec<String> {
         let Self { retry_delay_ms: delay, message_ttl_ms: ttl, max_messages: most, .. } = *self;
         let (longest, depth, mut all) = (self.longest_retry_ms(), self.max_queue_depth, Vec::new());
         if delay > self.retry_delay_max_ms {
@@ -38,7 +32,7 @@ impl QueueSettings {
             ));
         }
         let drops = self.overflow == Overflow::DropOldest;
-        if drops && most == 0 && self.max_bytes == 0 && !extra.limits_ready() {
+        if drops && most == 0 && self.max_bytes == 0 && !self.limits_ready() {
             all.push(
                 "overflow is drop_oldest, but nothing is dropped without max_messages or max_bytes"
                     .to_owned(),
@@ -55,7 +49,7 @@ impl QueueSettings {
                 "max_queue_depth ({depth}) refuses publishes before max_messages ({most}) is reached"
             ));
         }
-        if let Some(ready) = extra.max_ready.filter(|ready| (1..=*ready).contains(&depth)) {
+        if let Some(ready) = self.max_ready.filter(|ready| (1..=*ready).contains(&depth)) {
             all.push(format!(
                 "max_queue_depth ({depth}) refuses publishes before max_ready ({ready}) applies"
             ));
@@ -72,14 +66,6 @@ impl QueueSettings {
             all.push("concurrency_key has no effect without max_in_flight_per_key".to_owned());
         }
         all
-    }
-}
-
-impl QueueConfig {
-    /// As [`QueueSettings::contradictions`].
-    #[must_use]
-    pub fn contradictions(&self) -> Vec<String> {
-        self.contradictions_with(&self.extra)
     }
 }
 

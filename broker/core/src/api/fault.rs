@@ -291,29 +291,6 @@ impl FaultKind {
         })
     }
 
-    /// The status that the HTTP interface gives it.
-    #[deprecated(
-        since = "0.2.0",
-        note = "a status is a matter of HTTP; tell faults apart by their kind"
-    )]
-    #[must_use]
-    pub const fn status(self) -> u16 {
-        match self {
-            Self::Name | Self::Invalid | Self::HeadersTooLarge => 400,
-            Self::NoQueue | Self::NoMessage | Self::NoThrottle => 404,
-            Self::MessageInFlight
-            | Self::NotEmpty
-            | Self::OtherSettings
-            | Self::KeyReused
-            | Self::ThrottleConflict => 409,
-            Self::OtherRevision => 412,
-            Self::PayloadTooLarge => 413,
-            Self::Limited | Self::Full | Self::ThrottlesFull | Self::RateLimited => Limited::STATUS,
-            Self::Unavailable | Self::NotServed => 503,
-            Self::Unknown => 504,
-        }
-    }
-
     /// The code that programs go by.
     #[must_use]
     pub const fn code(self) -> &'static str {

@@ -52,7 +52,7 @@ pub struct Jobs {
     pub jobs: Vec<JobFigures>,
     /// When nodes started within the span, Unix milliseconds. A node loses its figures when it stops.
     pub cuts_ms: Vec<u64>,
-    /// The nodes whose figures are missing, because they did not answer or run an earlier version.
+    /// The nodes whose figures are missing, because they did not answer.
     pub missing_nodes: Vec<u32>,
 }
 
@@ -144,7 +144,7 @@ pub struct JobHistory {
     pub wait_counts: Vec<u64>,
     /// When nodes started within the span, Unix milliseconds. A node loses its figures when it stops.
     pub cuts_ms: Vec<u64>,
-    /// The nodes whose figures are missing, because they did not answer or run an earlier version.
+    /// The nodes whose figures are missing, because they did not answer.
     pub missing_nodes: Vec<u32>,
 }
 
@@ -156,7 +156,7 @@ pub struct Workers {
     pub workers: Vec<Worker>,
     /// How many were found. Each shard reports at most 1,000.
     pub total: u64,
-    /// The nodes whose queues are missing, because they did not answer or run an earlier version.
+    /// The nodes whose queues are missing, because they did not answer.
     pub missing_nodes: Vec<u32>,
 }
 

@@ -7,12 +7,10 @@ mod balance;
 mod band;
 pub(crate) mod bounds;
 mod by_queue;
-mod config;
 mod contradictions;
 mod dead;
 mod fault;
 mod feature;
-mod find;
 pub(crate) mod group;
 mod jobs;
 mod label;
@@ -25,18 +23,20 @@ mod schedule;
 mod search;
 mod serial;
 mod setting;
+mod settle;
 mod throttle;
 mod totals;
 mod unique;
 mod webhook;
 
+use crate::name::ConsumerName;
 pub use attention::AttentionItem;
 pub use attributes::Attributes;
 pub use audit::{AuditEntry, Audited};
 pub use balance::{Balance, Reconcile};
 pub use band::{Band, Turn};
 pub(crate) use by_queue::{ByQueue, IdHasher};
-pub use config::{ExtraSettings, QueueConfig};
+use bytes::Bytes;
 pub use dead::DeadFilter;
 pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
@@ -44,10 +44,7 @@ pub use dead::{
 pub use fault::{Fault, FaultKind, Full};
 #[doc(hidden)]
 pub use feature::Feature;
-pub(crate) use feature::needs_upgrade;
-#[doc(hidden)]
-pub use find::{Fit, Hit, Hits, MessageWaits, Query, job_name};
-pub(crate) use find::{JOB_HEADERS, job_header};
+pub(crate) use feature::outdated_cluster;
 #[doc(hidden)]
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
@@ -76,8 +73,17 @@ pub use search::{
     DeadGroup, DeadGroups, Found, FoundMessage, FoundState, RunNow, SEARCH_MAX, SEARCH_TEXT_MAX,
     Search, TRACE_MAX, Trace,
 };
+#[doc(hidden)]
+pub use search::{Fit, MessageWaits, job_name};
+pub(crate) use search::{JOB_HEADERS, job_header};
+use serde::{Deserialize, Serialize};
 pub(crate) use serial::{is_default, read_payload, write_payload};
 pub use setting::Setting;
+pub use settle::{Hold, Settle, Settled, Settlement, Verb};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 pub use throttle::{
     ActiveThrottle, BucketView, CountedLimit, Declaration, HOLD_MAX, HeaderFilter, HoldScope,
     KeyPart, Limit, Missing, QueueThrottle, QueueThrottles, THROTTLES_MAX, Throttle,
@@ -88,17 +94,6 @@ pub use totals::QueueTotals;
 pub(crate) use unique::TENANT_HEADER;
 pub use webhook::{Webhook, WebhookSecret, WebhookSender};
 pub(crate) use webhook::{WebhookKey, WebhookSetter};
-// An import, not a type: programs that import its variants need that.
-#[doc(hidden)]
-pub use NoMessages as Why;
-
-use crate::name::ConsumerName;
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::str::FromStr;
-use std::sync::Arc;
-use std::time::Duration;
 
 /// The most bytes of one payload, unless the broker's settings say otherwise.
 pub const PAYLOAD_MAX: usize = 262_144;
@@ -419,38 +414,6 @@ impl NoMessages {
             Self::KeyInFlightCap => "key_in_flight_cap",
         }
     }
-}
-
-/// What is to become of deliveries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verb {
-    /// Done: the message goes for good.
-    Ack,
-    /// Not done: it is delivered again, before newer ones, or is dead after its last attempt. Its queue says after how long.
-    Nack,
-    /// The same, after so long, at most [`RETRY_DELAY_MAX`].
-    NackAfter(Duration),
-    /// Never to be done: it is dead at once.
-    Reject,
-    /// Still at it: the lease runs so long from now.
-    Extend(Duration),
-}
-
-/// The result of one receipt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Settled2"))]
-#[serde(rename_all = "snake_case")]
-pub enum Settled {
-    /// Done now.
-    Done,
-    /// The same was done before; nothing changed.
-    Already,
-    /// The lease had ended, but the message was not delivered again: done now. A late extend gets `gone`.
-    Late,
-    /// The message was delivered again since then, or is finished in another way.
-    Gone,
-    /// This receipt does not belong to this queue.
-    Foreign,
 }
 
 impl Settled {

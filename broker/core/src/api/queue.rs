@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The settings of a queue, as JSON. Unknown fields are refused.
-// Its shape is released. A new setting goes into `ExtraSettings`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -90,6 +89,21 @@ pub struct QueueSettings {
     /// another text there, such as a time without an offset, is refused, except over AMQP. Schedules ignore it. Left out if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_header: Option<String>,
+    /// The largest payload over HTTP and of a webhook, 32,768 to 33,554,432 bytes. 0 for `broker.payload_max`, and 32 MiB of a webhook.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_payload_bytes: usize,
+    /// The most messages that are ready; `overflow` says what happens beyond that. Left out if it is null, for no limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_ready: Option<u64>,
+    /// The most bytes of these messages. Left out if it is 0, for no limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_ready_bytes: u64,
+    /// Whether a message that `drop_oldest` drops is kept as dead, also without a `dead_letter_queue`. Left out if it is false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead_letter_dropped: bool,
+    /// Whether it takes new groups. Open ones go on when it is turned off. Left out if it is false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub groups: bool,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Restoring>,
@@ -168,6 +182,11 @@ impl Default for QueueSettings {
             max_in_flight_per_key: 0,
             concurrency_key: Vec::new(),
             delay_header: None,
+            max_payload_bytes: 0,
+            max_ready: None,
+            max_ready_bytes: 0,
+            dead_letter_dropped: false,
+            groups: false,
             restoring: None,
         }
     }
@@ -242,14 +261,22 @@ impl QueueSettings {
         self
     }
 
+    pub(crate) fn with_restoring(&self, restoring: Option<Restoring>) -> Self {
+        Self { restoring, ..self.clone() }
+    }
+
+    pub(crate) const fn limits_ready(&self) -> bool {
+        self.max_ready.is_some() || self.max_ready_bytes > 0
+    }
+
     /// Whether a message that was delivered so often gets no further attempt.
     pub(crate) const fn is_exhausted(&self, attempts: u32) -> bool {
         self.max_attempts > 0 && attempts >= self.max_attempts
     }
 
-    /// The settings that are left out of JSON at their defaults, with those defaults. Older brokers refuse their names.
+    /// The settings that are left out of JSON at their defaults, with those defaults.
     #[must_use]
-    pub fn omitted_defaults() -> [(&'static str, Value); 7] {
+    pub fn omitted_defaults() -> [(&'static str, Value); 12] {
         let none = || Value::Array(Vec::new());
         [
             ("throttles", none()),
@@ -259,6 +286,11 @@ impl QueueSettings {
             ("max_in_flight_per_key", 0.into()),
             ("concurrency_key", none()),
             ("delay_header", Value::Null),
+            ("max_payload_bytes", 0.into()),
+            ("max_ready", Value::Null),
+            ("max_ready_bytes", 0.into()),
+            ("dead_letter_dropped", false.into()),
+            ("groups", false.into()),
         ]
     }
 
@@ -281,6 +313,12 @@ impl QueueSettings {
     /// The first field that is out of them.
     pub fn check(&self) -> Result<(), SettingsError> {
         let refuse = |field, reason| Err(SettingsError { field, reason });
+        if !matches!(self.max_payload_bytes, 0 | super::PAYLOAD_FLOOR..=super::LARGE_PAYLOAD_MAX) {
+            return refuse("max_payload_bytes", "0, or 32768 to 33554432 are allowed");
+        }
+        if self.groups && !self.ordering_key.is_empty() {
+            return refuse("groups", "not with an ordering_key");
+        }
         if self.max_attempts > 1_000 {
             return refuse("max_attempts", "0 to 1000 are allowed");
         }

@@ -194,7 +194,7 @@ pub struct ScheduleRan {
 pub struct ScheduleOutcome {
     /// The id of the message.
     pub id: String,
-    /// Nothing was published, because the unfinished message `id` has the same unique key. A leader before 0.4.0 never says so.
+    /// Nothing was published, because the unfinished message `id` has the same unique key.
     #[serde(default)]
     pub duplicate: bool,
 }

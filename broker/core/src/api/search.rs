@@ -1,5 +1,6 @@
 //! Finding messages: lists by state, searches, stack traces, and dead messages by error.
 
+use super::{Seq, Waits};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,31 @@ impl FoundState {
     }
 }
 
+/// The headers that name a job: that of Plimsoll's clients, and else Celery's.
+pub(crate) const JOB_HEADERS: [&str; 2] = ["job", "task"];
+
+pub(crate) fn job_header(headers: &[(String, String)]) -> Option<&(String, String)> {
+    JOB_HEADERS.iter().find_map(|wanted| headers.iter().find(|(name, _)| name == wanted))
+}
+
+/// The name of the job that a message with these headers is.
+#[doc(hidden)]
+#[must_use]
+pub fn job_name(headers: &[(String, String)]) -> Option<&str> {
+    job_header(headers).map(|(_, value)| value.as_str())
+}
+
+/// How a message has a text. The better one is the greater.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fit {
+    /// Only inside a longer word, number or id.
+    Inside,
+    /// As a whole value or word.
+    Whole,
+}
+
 /// One step of a search. All that is given must hold. With nothing but a state it is a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -71,12 +97,29 @@ pub struct Search {
     pub after: Option<String>,
     /// The most messages, 1 to [`SEARCH_MAX`].
     pub limit: usize,
+    /// [`Search::header`] as it was typed. Names may have `:` and `=` too, so only a message's header tells where the name ends.
+    pub typed_header: Option<String>,
+    /// The whole name of a job.
+    pub job: Option<String>,
+    /// How the text must be there.
+    pub fit: Option<Fit>,
+    /// Only these messages, which are looked up.
+    pub ids: Vec<Seq>,
+    /// Only the members of the group whose follower has this id.
+    pub group: Option<Seq>,
+    /// Kept outcomes come with the highest id first.
+    pub is_newest_first: bool,
 }
 
 impl Search {
     /// It goes by what messages hold.
     pub(crate) const fn looks_inside(&self) -> bool {
-        self.correlation_id.is_some() || self.header.is_some() || self.text.is_some()
+        self.correlation_id.is_some()
+            || self.header.is_some()
+            || self.text.is_some()
+            || self.typed_header.is_some()
+            || self.job.is_some()
+            || self.group.is_some()
     }
 }
 
@@ -90,6 +133,8 @@ pub struct Found {
     pub scanned: u64,
     /// How many it has passed over because their records are damaged.
     pub unreadable: u64,
+    /// Whether `match=whole` has left out a message that `match=inside` finds.
+    pub more_inside: bool,
     /// Send this as `after` for the next step. Null when the search has ended.
     pub next: Option<String>,
 }
@@ -124,6 +169,36 @@ pub struct FoundMessage {
     pub correlation_id: Option<String>,
     /// Up to 200 bytes of its payload as text: the start, or what surrounds `text`. Null without the right `consume`.
     pub preview: Option<String>,
+    /// The job's name: its header `job`, or else `task`. Null without the right `consume`.
+    pub job: Option<String>,
+    /// Where `text` is, unless in the payload: a header's name, `correlation id` or `result`, then a colon and up to 200 bytes of it.
+    pub matched: Option<String>,
+    /// What this message waits for, beside `until_ms`. Only if `ids` names it alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<MessageWaits>,
+    /// Its progress needs the right `consume`.
+    #[serde(flatten)]
+    pub running: super::Running,
+}
+
+/// A reason why one message waits.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct MessageWaits {
+    /// `throttled`, `ordered`, `key_in_flight_cap`, `group` or `in_line`; or what holds up its whole queue, such as `paused` or `busy`.
+    pub reason: String,
+    /// A sentence.
+    pub detail: String,
+    /// When it may end at the earliest, if that is known.
+    pub ends_in_ms: Option<u64>,
+}
+
+impl From<Waits> for MessageWaits {
+    fn from(Waits { reason, detail, ends_in }: Waits) -> Self {
+        let ends_in_ms = ends_in.and_then(|time| time.as_millis().try_into().ok());
+        Self { reason: reason.to_owned(), detail, ends_in_ms }
+    }
 }
 
 /// The stack trace of a message's last failure that had one. All but `id` is null if none is kept.

@@ -149,17 +149,6 @@ impl Webhook {
         }
     }
 
-    /// What it has that earlier versions cannot read.
-    pub(crate) fn newer_part(&self) -> Option<&'static str> {
-        let is_public = self.keys().any(|key| matches!(key, WebhookKey::Public(_)));
-        let all = [
-            ("remember_ms", self.remember_ms.is_some()),
-            ("a public key", is_public),
-            ("a tenant", self.set_by.is_some()),
-        ];
-        all.into_iter().find_map(|(part, has)| has.then_some(part))
-    }
-
     /// Replaces the secrets by a fixed text, and leaves out who has set it.
     pub fn hide(&mut self) {
         self.set_by = None;

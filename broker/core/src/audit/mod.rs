@@ -16,12 +16,13 @@ use crate::boot::Time;
 use crate::task::spawn_blocking;
 pub(crate) use actor::Actor;
 use actor::{Asking, Waiting};
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll::Node;
 use recent::Recent;
 pub(crate) use recent::Trimmed;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -138,7 +139,7 @@ struct Shared {
 
 impl Shared {
     fn hold(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

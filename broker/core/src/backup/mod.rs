@@ -31,10 +31,7 @@ const JSON_MAX: usize = 64 << 20;
 /// Appends a record.
 pub fn put(out: &mut Vec<u8>, record: &Record, payload: &[u8]) {
     let start = out.len();
-    match newer::set_aside(record) {
-        Some(written) => frames::put(out, &written, payload),
-        None => frames::put(out, record, payload),
-    }
+    frames::put(out, record, payload);
     out.extend(crc32fast::hash(&out[start..]).to_le_bytes());
 }
 
@@ -124,7 +121,7 @@ impl Hash {
     }
 
     fn hex(&self) -> String {
-        self.0.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0.clone().finish())
     }
 
     /// The last record of the file.

@@ -2,7 +2,7 @@
 
 use crate::access::Token;
 use crate::api::{
-    Attributes, Band, DeadLetter, DeadReason, Fault, NewMessage, QueueConfig, QueueId, Seq,
+    Attributes, Band, DeadLetter, DeadReason, Fault, NewMessage, QueueId, QueueSettings, Seq,
     StoredMessage, Turn, is_default,
 };
 use crate::event::ERROR_MAX;
@@ -62,7 +62,7 @@ pub struct Admin {
 #[serde(deny_unknown_fields)]
 pub struct Queue {
     pub name: QueueName,
-    pub settings: QueueConfig,
+    pub settings: QueueSettings,
     pub paused: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub held_until_ms: Option<u64>,

@@ -5,7 +5,6 @@ use crate::api::{AuditEntry, Audited, Fault, QueueId};
 use crate::audit::{Action, Actor};
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo};
-use crate::task::lock;
 
 impl Broker {
     /// At most `max` entries of the audit log with higher ids than `after`, the oldest first. The last 10,000 are kept. Reads
@@ -47,7 +46,7 @@ impl Broker {
 impl Inner {
     /// When nothing more is done that could be noted.
     pub(super) async fn end_audit(&self) {
-        let writer = lock(&self.writers.audit).take();
+        let writer = self.writers.audit.lock().take();
         if let Some(writer) = writer {
             self.audit.stop(writer).await;
         }

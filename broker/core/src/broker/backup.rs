@@ -10,13 +10,14 @@ use crate::logs;
 use crate::name::QueueName;
 pub(crate) use crate::owner::Bookmark;
 use crate::owner::{BackupStep, Command, Listed, Pins};
-use crate::task::{Boxed, boxed, lock, spawn};
+use crate::task::{Boxed, boxed, spawn};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use plimsoll::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -151,7 +152,7 @@ impl Broker {
         question: &Question,
     ) -> Result<Option<Arc<tokio::sync::Mutex<Session>>>, Failed> {
         let (mut current, mut ended) =
-            (lock(&self.inner.backups.current), lock(&self.inner.backups.ended));
+            (self.inner.backups.current.lock(), self.inner.backups.ended.lock());
         if matches!(question, Question::End) {
             current.take_if(|of| of.id == id);
             id.clone_into(&mut ended);
@@ -163,7 +164,7 @@ impl Broker {
         });
         if begins && current.is_none() {
             let (id, asked, pins) = (id.to_owned(), Instant::now(), Arc::default());
-            *lock(&self.inner.registry.pins) = Arc::downgrade(&pins);
+            *self.inner.registry.pins.lock() = Arc::downgrade(&pins);
             let session = Ok(Arc::new(Session::new(Arc::clone(&pins)).into()));
             spawn(watch(Arc::downgrade(&self.inner), id.clone()));
             *current = Some(Current { id, asked, has_heartbeat: false, pins, session });
@@ -180,7 +181,7 @@ impl Broker {
         let session = current.session.clone()?;
         if let Question::Keep(last, needed) = question {
             current.has_heartbeat = true;
-            let mut pins = lock(&current.pins);
+            let mut pins = current.pins.lock();
             pins.retain(|id, _| id > last || needed.contains(id));
             let kept = needed.iter().filter(|_| !planted!("successor_frees_pinned"));
             kept.for_each(|id| _ = pins.entry(*id).or_default());
@@ -207,10 +208,10 @@ async fn watch(inner: Weak<Inner>, id: String) {
         let mut disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
         let is_full = disks.any(|disk| disk.level > Level::Ok);
         let is_short = |id| is_full || broker.cluster().is_some_and(|of| of.is_short(shard_of(id)));
-        let mut current = lock(&broker.inner.backups.current);
+        let mut current = broker.inner.backups.current.lock();
         current.take_if(|of| of.asked.elapsed() >= IDLE_MAX);
         let Some(current) = current.as_mut().filter(|of| of.id == id) else { return };
-        let mut pins = lock(&current.pins);
+        let mut pins = current.pins.lock();
         if pins.iter().any(|(id, pin)| pin.keeps_space.load(Ordering::Relaxed) && is_short(*id)) {
             let why = "a disk is short of space, and the backup prevented the broker from freeing finished messages there; pause the queues, or try later";
             current.session = Err(failed(why).because("disk"));

@@ -11,7 +11,7 @@ use crate::backup::{self, CHUNK, Failed};
 use crate::bounds;
 use crate::name::QueueName;
 use crate::owner::{BackupStep, Bookmark, Cut, Listed, Pins, Saved, elsewhere};
-use crate::task::{lock, spawn_blocking};
+use crate::task::spawn_blocking;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -139,13 +139,13 @@ impl Session {
     }
 
     fn advance(&self, id: QueueId, cut: &Cut, at: &Bookmark) {
-        lock(&self.pins).get(&id).into_iter().for_each(|pin| pin.advance(cut, at));
+        self.pins.lock().get(&id).into_iter().for_each(|pin| pin.advance(cut, at));
     }
 
     async fn read(&mut self, broker: &Broker) -> Result<Reply, Failed> {
         let (mut export, pins) = (take(&mut self.export), Arc::clone(&self.pins));
         let (registry, had_declared) = (Arc::clone(&broker.inner.registry), export.has_declared);
-        let unpin = move |id| drop(lock(&pins).remove(&id));
+        let unpin = move |id| drop(pins.lock().remove(&id));
         let read = move || (export.read(|id| registry.by_id(id).is_some(), unpin), export);
         let (records, export) = spawn_blocking(read).await.map_err(failed)?;
         self.export = export;
@@ -230,7 +230,7 @@ async fn pin(
 ) -> Result<(Box<Cut>, OwnedMutexGuard<()>), Fault> {
     let mover = broker.inner.transfers.mover(Arc::clone(queue));
     let transfers = in_time(broker.inner.answer_max, mover.hold()).await?;
-    let pin = Arc::clone(lock(pins).entry(queue.id).or_default());
+    let pin = Arc::clone(pins.lock().entry(queue.id).or_default());
     Ok((step(broker, queue, |answer| BackupStep::Pin(pin, answer)).await?, transfers))
 }
 

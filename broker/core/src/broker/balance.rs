@@ -12,7 +12,7 @@ impl Broker {
     /// # Errors
     /// No such queue.
     pub async fn balance(&self, name: &QueueName) -> Result<Balance, Fault> {
-        Ok(self.show_all(name).await?.2)
+        Ok(self.show_all(name).await?.1)
     }
 
     /// Delivers the missing messages of a queue again, or releases them, and gives the new balance. A right balance stays as it is.
@@ -21,7 +21,7 @@ impl Broker {
     /// No such queue, or of storage.
     pub async fn reconcile(&self, name: &QueueName, action: Reconcile) -> Result<Balance, Fault> {
         self.check_upgraded(Feature::Balances, "a queue can be reconciled").await?;
-        let command = move |queue, answer| Command::Reconcile(queue, action, answer);
+        let command = move |queue, answer| Command::reconcile(queue, action, answer);
         self.ask_audited(name, Action::Reconcile, command).await
     }
 

@@ -1,32 +1,15 @@
 //! Why messages fail: their stack traces, and the dead ones by error.
 
-use super::{Broker, check_receipts, dead};
-use crate::api::{
-    DeadFilter, DeadGroup, DeadGroups, DeadMessage, Fault, Feature, Seq, Settled, TRACE_MAX, Trace,
-    Verb, error_group,
-};
+use super::Broker;
+use crate::api::{DeadFilter, DeadGroup, DeadGroups, DeadMessage, Fault, Seq, Trace, error_group};
 use crate::name::QueueName;
 use crate::outcome::{Entry, Missing, unread};
-use crate::owner::Command;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 const GROUPS_MAX: usize = 100;
 /// How many messages of a dead-letter queue are read for its groups.
 const LETTERS_MAX: usize = 10_000;
-const GAP: &str = "\n[...]\n";
-
-/// Python puts the cause at the end of a trace, and most others at the start. So a long one loses its middle.
-fn shortened(trace: &str) -> Arc<str> {
-    if trace.len() <= TRACE_MAX {
-        return trace.into();
-    }
-    let half = (TRACE_MAX - GAP.len()) / 2;
-    let (start, end) =
-        (trace.floor_char_boundary(half), trace.ceil_char_boundary(trace.len() - half));
-    [&trace[..start], GAP, &trace[end..]].concat().into()
-}
 
 /// The groups so far, by origin, reason and error.
 #[derive(Default)]
@@ -60,26 +43,6 @@ impl Tally {
 }
 
 impl Broker {
-    /// No node is left that does not know the logs of traces.
-    pub(crate) async fn keeps_traces(&self) -> bool {
-        self.inner.results.traces.is_replicated() || self.has(Feature::ReplicatedResults).await
-    }
-
-    /// A nack or a rejection, with a stack trace.
-    pub(crate) async fn fail(
-        &self,
-        name: &QueueName,
-        verb: Verb,
-        receipts: Vec<String>,
-        error: Option<&str>,
-        trace: &str,
-    ) -> Result<Vec<Settled>, Fault> {
-        check_receipts(&receipts)?;
-        let (error, trace) = (error.and_then(dead::shortened), shortened(trace));
-        let fail = |queue, answer| Command::Fail(queue, verb, receipts, error, trace, answer);
-        self.checked(name, self.ask(name, fail).await?).await
-    }
-
     pub(crate) async fn trace(&self, name: &QueueName, seq: Seq) -> Result<Trace, Fault> {
         let (queue, id) = (self.inner.registry.find(name)?.id, seq.to_string());
         self.check_owned(name).await?;
@@ -113,17 +76,5 @@ impl Broker {
             tally.add(of.died_in, reason, of.id, at_ms, of.error);
         }
         Ok(tally.finish(first.next.is_some()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_trace_keeps_both_ends() {
-        let trace = shortened(&format!("first {} last", "é".repeat(TRACE_MAX)));
-        assert!(trace.starts_with("first é") && trace.ends_with("é last") && trace.contains(GAP));
-        assert!((TRACE_MAX - 4..=TRACE_MAX).contains(&trace.len()));
     }
 }

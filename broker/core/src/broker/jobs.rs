@@ -5,7 +5,6 @@ use crate::access::Grant;
 use crate::activity::Listed;
 use crate::api::{QueueId, Worker};
 use crate::owner::Command;
-use crate::task::lock;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ impl Broker {
 
     /// The records that a token may see.
     pub(crate) fn job_records(&self, grant: &Grant) -> Vec<Listed> {
-        let mut all = lock(&self.inner.registry.jobs).all();
+        let mut all = self.inner.registry.jobs.lock().all();
         all.retain(|listed| self.shows_all(grant, &listed.0));
         all
     }
@@ -39,14 +38,14 @@ impl Broker {
         let queues: Arc<[QueueId]> = queues.map(|(_, listed)| listed.id).collect();
         let asked = self.inner.owners.all.iter().map(|owner| {
             let queues = Arc::clone(&queues);
-            timeout(WAIT_MAX, owners::ask(owner, move |answer| Command::Workers(queues, answer)))
+            timeout(WAIT_MAX, owners::ask(owner, move |answer| Command::workers(queues, answer)))
         });
         join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
     }
 
     /// Forgets idle job names, and charges the histories of queues.
     pub(crate) fn tidy_history(&self) {
-        lock(&self.inner.registry.jobs).forget_idle(self.time().wall_ms());
+        self.inner.registry.jobs.lock().forget_idle(self.time().wall_ms());
         self.inner.registry.charge_trails();
     }
 }

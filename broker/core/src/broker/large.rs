@@ -1,7 +1,7 @@
 //! Whether a large message can be stored.
 
 use super::{Broker, BrokerOptions};
-use crate::api::{Fault, Feature, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
+use crate::api::{Fault, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::message::long_envelope;
 use crate::owner::{LargeMessages, VolumeSize, check_room, check_size};
 use crate::share::MemoryAccount;
@@ -48,13 +48,13 @@ impl Broker {
 
     /// Refuses a large payload before it is read. The queue's shard checks its own disk again. `is_stored_here` is false if this node
     /// only forwards it.
-    pub(crate) async fn check_large(
+    pub(crate) fn check_large(
         &self,
         len: u64,
         passes_hard: bool,
         is_stored_here: bool,
     ) -> Result<(), Fault> {
-        self.check_storable(len).await?;
+        self.check_storable(len)?;
         self.on_any_disk(|node| match node.pressure().memory.level {
             level @ (Level::Hard | Level::Reserve) => {
                 let (wait, why) =
@@ -67,11 +67,10 @@ impl Broker {
     }
 
     /// The same, however empty the disk may become.
-    pub(super) async fn check_storable(&self, len: u64) -> Result<(), Fault> {
+    pub(super) fn check_storable(&self, len: u64) -> Result<(), Fault> {
         if len > LARGE_PAYLOAD_MAX as u64 {
             return Err(Fault::PayloadTooLarge { len, max: LARGE_PAYLOAD_MAX as u64 });
         }
-        self.check_reads_parts().await?;
         self.on_any_disk(|node| check_size(node, len))
     }
 
@@ -79,30 +78,12 @@ impl Broker {
         self.nodes().iter().map(check).reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    pub(super) async fn check_reads_parts(&self) -> Result<(), Fault> {
-        if let Some(cluster) = self.cluster()
-            && !cluster.has(Feature::LargeMessages).await
-        {
-            let max = self.inner.owners.large.inline_max();
-            let what = format!(
-                "a message can have more than {max} bytes, or AMQP properties above 12 KiB,"
-            );
-            cluster.require(Feature::LargeMessages, &what).await?;
-        }
-        self.inner.registry.set_older_nodes(false);
-        Ok(())
-    }
-
     /// The hashes of a publish with a large message. They would hold up this thread for many milliseconds.
-    pub(super) fn prepare_large<'a>(
-        &'a self,
-        messages: &'a [NewMessage],
-    ) -> Boxed<'a, Result<Vec<u64>, Fault>> {
-        boxed(async move {
-            self.check_reads_parts().await?;
-            let (digests, messages) = (self.inner.digests, messages.to_vec());
-            let hash = move |of: &NewMessage| of.key.as_ref().map_or(0, |_| digests.content(of));
-            Ok(on_other_thread(move || messages.iter().map(hash).collect()).await)
-        })
+    pub(super) fn hash_large(&self, messages: &[NewMessage]) -> Boxed<'static, Vec<u64>> {
+        let (digests, messages) = (self.inner.digests, messages.to_vec());
+        let hash = move |message: &NewMessage| {
+            message.key.as_ref().map_or(0, |_| digests.content(message))
+        };
+        boxed(on_other_thread(move || messages.iter().map(hash).collect()))
     }
 }

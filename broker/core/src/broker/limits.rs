@@ -2,7 +2,7 @@
 
 use super::catalogue::{Unchanged, again};
 use super::{Broker, Section, detached, in_time};
-use crate::api::{Fault, Feature, NewMessage, Rates, Setting, merge_patch};
+use crate::api::{Fault, NewMessage, Rates, Setting, merge_patch};
 use crate::audit::Action;
 use crate::catalogue::{AdminChange, Record, tenants_of};
 use crate::name::QueueName;
@@ -13,7 +13,7 @@ use plimsoll::Limits;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Kept rates with at most so many tenants are written whole, which earlier versions can read.
+/// Kept rates with at most so many tenants are written whole.
 const WHOLE_TENANTS: usize = 100;
 
 impl Broker {
@@ -59,7 +59,7 @@ impl Broker {
     ) -> Result<Vec<bool>, Fault> {
         let keys = messages.iter().map(|message| message.key.clone()).collect();
         let publisher = self.inner.digests.publisher(messages.first().and_then(NewMessage::owner));
-        self.look(name, |queue, answer| Command::KnowsKeys(queue, publisher, keys, answer)).await
+        self.look(name, |queue, answer| Command::knows_keys(queue, publisher, keys, answer)).await
     }
 
     /// The rates in force.
@@ -115,9 +115,7 @@ impl Broker {
                 let (planned, kept) =
                     (settings.plan_rates(patch)?, &keeper.catalogue.admin().rates);
                 if let Some(patch) = patch.as_object().filter(|of| !merge_patch::has(kept, of)) {
-                    let change = if self.has(Feature::RatePatches).await
-                        && tenants_of(kept).is_some_and(|of| of.len() > WHOLE_TENANTS)
-                    {
+                    let change = if tenants_of(kept).is_some_and(|of| of.len() > WHOLE_TENANTS) {
                         AdminChange::RatesPatch(patch.clone())
                     } else {
                         let mut whole = kept.clone();

@@ -1,9 +1,9 @@
 //! Messages by their ids as a search shows them, and why one of them waits.
 
 use super::Broker;
-use super::search::{finished, no_hits};
+use super::search::finished;
 use crate::api::{
-    Fault, FoundMessage, FoundState, Hit, Hits, MessageState, MessageView, Query, Seq, Waits,
+    Fault, Found, FoundMessage, FoundState, MessageState, MessageView, Search, Seq, Waits,
 };
 use crate::message::Reference;
 use crate::name::QueueName;
@@ -19,34 +19,31 @@ impl Broker {
     pub(super) async fn look_up(
         &self,
         name: &QueueName,
-        query: &Query,
+        query: &Search,
         wish: &Wish,
-    ) -> Result<Hits, Fault> {
-        let most = query.base.limit.min(IDS_MAX);
-        if query.ids.len() > most || query.looks_inside() || query.base.after.is_some() {
+    ) -> Result<Found, Fault> {
+        let most = query.limit.min(IDS_MAX);
+        if query.ids.len() > most || query.looks_inside() || query.after.is_some() {
             let said = format!(
                 "ids: at most {most} are allowed, and they can be combined only with state"
             );
             return Err(Fault::Invalid(said.into()));
         }
-        let mut found = Hits { scanned: query.ids.len() as u64, ..no_hits() };
+        let mut found = Found { scanned: query.ids.len() as u64, ..Found::default() };
         for &seq in &query.ids {
             let hit = self.look_up_one(name, seq, wish).await?;
             found
                 .messages
-                .extend(hit.filter(|of| wish.state.is_none_or(|state| state == of.base.state)));
+                .extend(hit.filter(|of| wish.state.is_none_or(|state| state == of.state)));
         }
         if let ([seq], [hit]) = (&query.ids[..], &mut found.messages[..])
-            && matches!(
-                hit.base.state,
-                FoundState::Ready | FoundState::Delayed | FoundState::Retrying
-            )
+            && matches!(hit.state, FoundState::Ready | FoundState::Delayed | FoundState::Retrying)
         {
             hit.waits = self.waits(name, *seq).await?.into_iter().map(Into::into).collect();
         }
         // A cluster keeps an outcome before its event is durable.
-        if self.cluster().is_some() && found.messages.iter().any(|of| of.base.how.is_some()) {
-            self.look(name, Command::WhenDurable).await?;
+        if self.cluster().is_some() && found.messages.iter().any(|of| of.how.is_some()) {
+            self.look(name, Command::when_durable).await?;
         }
         self.check_owned(name).await?;
         Ok(found)
@@ -57,7 +54,7 @@ impl Broker {
         name: &QueueName,
         seq: Seq,
         wish: &Wish,
-    ) -> Result<Option<Hit>, Fault> {
+    ) -> Result<Option<FoundMessage>, Fault> {
         // Outcomes are in memory, so asking only for them reads no file.
         if wish.state != Some(FoundState::Finished) {
             match self.message_up_to(name, seq, Some(Reference::ENCODED_MAX)).await {
@@ -95,7 +92,7 @@ impl Broker {
             Ok(None) | Err(Fault::NoMessage { .. }) => {}
             Err(fault) => return Err(fault),
         }
-        let of_queue = self.look(name, Command::Explain).await?.receive;
+        let of_queue = self.look(name, Command::explain).await?.receive;
         all.extend(of_queue.into_iter().filter(|of| holds_for_one(of.reason, in_line.is_some())));
         all.extend(in_line);
         Ok(all)

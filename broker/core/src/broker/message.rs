@@ -26,7 +26,7 @@ impl Broker {
     ) -> Result<Vec<StoredMessage>, Fault> {
         bounds::max(max)?;
         let mut all =
-            self.look(name, |queue, answer| Command::Peek(queue, (max, most), answer)).await?;
+            self.look(name, |queue, answer| Command::peek(queue, (max, most), answer)).await?;
         all.iter_mut().for_each(|of| of.content.attributes.hide_tenant());
         Ok(all)
     }

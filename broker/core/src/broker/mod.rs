@@ -27,6 +27,7 @@ mod salvage;
 mod schedules;
 mod search;
 mod settings;
+mod settle;
 mod sizes;
 mod start;
 mod stats;
@@ -49,7 +50,7 @@ pub use cluster::ClusterOptions;
 pub(crate) use cluster::NodeMethod;
 pub(crate) use cluster::{CatchingUp, Cluster, Route, Section, Terms};
 pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
-pub use options::{BrokerOptions, ExtraOptions};
+pub use options::BrokerOptions;
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};
 pub use salvage::{Salvage, SalvagedShard};
@@ -62,10 +63,9 @@ pub use usage::{deduct_finished, without_base};
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
-    Attributes, Balance, Consumer, Declaration, Declared, Deleted, Exemptions, Explained,
-    ExtraSettings, Fault, Feature, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId,
-    QueueSettings, QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX,
-    Settled, StoredMessage, Verb, bounds,
+    Attributes, Balance, Consumer, Declaration, Declared, Deleted, Exemptions, Explained, Fault,
+    FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary,
+    QueueTotals, QueueView, Receive, StoredMessage,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
@@ -77,16 +77,12 @@ use crate::owner::{Command, Listed, Registry, STOP_MAX};
 use crate::rates::Keeping;
 use crate::task::{Boxed, boxed, spawn, spawn_blocking};
 use crate::throttle::Grantor;
+use parking_lot::Mutex;
 use plimsoll::Node;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-
-/// The former name of [`Handoff`].
-#[deprecated(since = "0.2.0", note = "use `Handoff`")]
-pub type HandOff = Handoff;
 
 /// Why a broker does not start.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -113,7 +109,8 @@ struct Inner {
     bootstrap_failure: Mutex<Option<crate::api::AttentionItem>>,
     bounds: Bounds,
     answer_max: Duration,
-    extra: ExtraOptions,
+    retention_ms: Option<u64>,
+    amqp_payload_max: Option<usize>,
     time: Time,
     audit: Audit,
     results: outcome::Results,
@@ -141,7 +138,7 @@ pub struct Broker {
 
 impl Inner {
     fn begin_retention(&self) {
-        if let Some(ms) = self.extra.retention_ms() {
+        if let Some(ms) = self.retention_ms {
             self.registry.retention_ms.get_or_init(|| ms);
         }
     }
@@ -164,40 +161,27 @@ impl Broker {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
-        Self::begin(options, ExtraOptions::default(), None).await
+        Self::begin(options, None).await
     }
 
-    /// The same as a node of a cluster. Its calls then work for the queues that this node owns; a [service](crate::service) forwards
+    /// The same as a node of a cluster, if one is given. Its calls then work for the queues that this node owns; a [service](crate::service) forwards
     /// calls for the others. It runs until it is [stopped](Broker::stop).
     ///
     /// # Errors
     /// [`StartError`].
     pub async fn start_in_cluster(
         options: BrokerOptions,
-        cluster: ClusterOptions,
+        cluster: impl Into<Option<ClusterOptions>>,
     ) -> Result<Self, StartError> {
-        Self::begin(options, ExtraOptions::default(), Some(cluster)).await
-    }
-
-    /// Either of those, with further options.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start_with(
-        options: BrokerOptions,
-        extra: ExtraOptions,
-        cluster: Option<ClusterOptions>,
-    ) -> Result<Self, StartError> {
-        Self::begin(options, extra, cluster).await
+        Self::begin(options, cluster.into()).await
     }
 
     fn begin(
         options: BrokerOptions,
-        extra: ExtraOptions,
         cluster: Option<ClusterOptions>,
     ) -> Boxed<'static, Result<Self, StartError>> {
         boxed(async move {
-            let broker = Self { inner: Arc::new(start::start(options, extra, cluster).await?) };
+            let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
             broker.inner.settings.apply_kept_limits().await;
             if let Some(cluster) = broker.cluster() {
                 cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
@@ -371,14 +355,14 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
-        self.declare_with(name, (settings, None), if_match, None).await
+        self.declare_with(name, settings, if_match, None).await
     }
 
-    /// The same. The queue keeps its extra settings unless they are given.
+    /// The same for a token with a prefix.
     pub(crate) fn declare_with<'a>(
         &'a self,
         name: &'a QueueName,
-        settings: (QueueSettings, Option<ExtraSettings>),
+        settings: QueueSettings,
         if_match: Option<u64>,
         prefix: Option<&str>,
     ) -> Boxed<'a, Result<Declared, Fault>> {
@@ -433,12 +417,9 @@ impl Broker {
         Ok(self.show_all(name).await?.0)
     }
 
-    /// The same with its extra settings and its balance.
-    pub(crate) async fn show_all(
-        &self,
-        name: &QueueName,
-    ) -> Result<(QueueView, ExtraSettings, Balance), Fault> {
-        self.look(name, Command::Show).await
+    /// The same with its balance.
+    pub(crate) async fn show_all(&self, name: &QueueName) -> Result<(QueueView, Balance), Fault> {
+        self.look(name, Command::show).await
     }
 
     /// Publishes messages in order; an answer for each. After the first refusal for pressure or fullness the rest is refused
@@ -475,12 +456,6 @@ impl Broker {
             };
             crate::message::check_within(one, max)?;
         }
-        if messages.iter().any(|of| Duration::from_millis(of.delay_ms) > RETRY_DELAY_MAX) {
-            Box::pin(
-                self.check_upgraded(Feature::LongDelays, "a delay can be longer than 15 days"),
-            )
-            .await?;
-        }
         let (listed, begun) = (self.inner.registry.find(name)?, self.inner.time.elapsed());
         messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);
         listed.classify(&mut messages, &self.inner.time).await?;
@@ -489,7 +464,7 @@ impl Broker {
         // Here, because many threads can do this at once, and a shard has one task.
         let hash = |of: &NewMessage| of.key.as_ref().map_or(0, |_| self.inner.digests.content(of));
         let hashes = match messages.iter().any(|of| self.is_large_message(of)) {
-            true => self.prepare_large(&messages).await?,
+            true => self.hash_large(&messages).await,
             false => messages.iter().map(hash).collect(),
         };
         // A queue that has taken the name meanwhile may have another script.
@@ -540,7 +515,7 @@ impl Broker {
         credit: Arc<Credit>,
         numbers: Range<u64>,
     ) -> Result<(), Fault> {
-        self.ask(name, |queue, answer| Command::TakeBack(queue, credit, numbers, answer)).await
+        self.ask(name, |queue, answer| Command::take_back(queue, credit, numbers, answer)).await
     }
 
     /// Undoes a consumer's deliveries, except those with these receipts.
@@ -550,41 +525,8 @@ impl Broker {
         consumer: ConsumerName,
         receipts: Vec<String>,
     ) -> Result<(), Fault> {
-        self.ask(name, |queue, answer| Command::UndoOthers(queue, consumer, receipts, answer)).await
-    }
-
-    /// Settles deliveries by their receipts: one append, an answer for each. Goes on when the caller leaves.
-    ///
-    /// # Errors
-    /// No such queue, too many, or of storage.
-    pub async fn settle(
-        &self,
-        name: &QueueName,
-        verb: Verb,
-        receipts: Vec<String>,
-    ) -> Result<Vec<Settled>, Fault> {
-        self.settle_with_error(name, verb, receipts, None).await
-    }
-
-    /// The same; `error` is what went wrong, for those who look at the message later. Its first 256 bytes are kept where the
-    /// verb gives back or rejects, until the message is finished or 16,384 newer texts have come.
-    ///
-    /// # Errors
-    /// As [`Broker::settle`].
-    pub async fn settle_with_error(
-        &self,
-        name: &QueueName,
-        verb: Verb,
-        receipts: Vec<String>,
-        error: Option<&str>,
-    ) -> Result<Vec<Settled>, Fault> {
-        check_receipts(&receipts)?;
-        if let Verb::Extend(lease) = verb {
-            bounds::lease(lease)?;
-        }
-        let error = error.and_then(dead::shortened);
-        let settle = |queue, answer| Command::Settle(queue, verb, receipts, error, answer);
-        self.checked(name, self.ask(name, settle).await?).await
+        self.ask(name, |queue, answer| Command::undo_others(queue, consumer, receipts, answer))
+            .await
     }
 
     /// Ready messages in the order of delivery, without leasing them.
@@ -612,7 +554,7 @@ impl Broker {
     /// No such queue, or of storage.
     pub async fn pause(&self, name: &QueueName, paused: bool) -> Result<Paused, Fault> {
         let action = if paused { Action::Pause } else { Action::Resume };
-        self.ask_audited(name, action, move |queue, answer| Command::Pause(queue, paused, answer))
+        self.ask_audited(name, action, move |queue, answer| Command::pause(queue, paused, answer))
             .await
     }
 
@@ -621,7 +563,7 @@ impl Broker {
     /// # Errors
     /// No such queue.
     pub async fn explain(&self, name: &QueueName) -> Result<Explained, Fault> {
-        let mut explained = self.look(name, Command::Explain).await?;
+        let mut explained = self.look(name, Command::explain).await?;
         explained.receive.extend(self.explain_throttles(name).await?);
         let (registry, time) = (&self.inner.registry, &self.inner.time);
         let (listed, now) =
@@ -646,7 +588,7 @@ impl Broker {
     /// # Errors
     /// No such queue.
     pub async fn consumers(&self, name: &QueueName) -> Result<Vec<Consumer>, Fault> {
-        self.look(name, Command::Consumers).await
+        self.look(name, Command::consumers).await
     }
 }
 
@@ -658,14 +600,6 @@ pub fn parse_shared(bytes: &[u8]) {
     search::parse(bytes);
     crate::timetable::parse(bytes);
     cluster::parse_settings(bytes);
-}
-
-fn check_receipts(receipts: &[String]) -> Result<(), Fault> {
-    if receipts.is_empty() || receipts.len() > SETTLE_MAX {
-        let said = format!("{} receipts, 1 to {SETTLE_MAX} are allowed", receipts.len());
-        return Err(Fault::Invalid(said.into()));
-    }
-    Ok(())
 }
 
 /// What is not answered in time may be done all the same.

@@ -7,27 +7,10 @@ use crate::catalogue::QUEUES_MAX;
 use plimsoll::NodeOptions;
 use plimsoll::clock::Clock;
 use plimsoll::fs::FileSystem;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The options that [`BrokerOptions`] has no field for.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct ExtraOptions {
-    /// Ready and dead messages of all queues go when they have not changed for so long, at least a second. None by default.
-    pub retention: Option<Duration>,
-    /// The most bytes of a payload over AMQP: 16 MiB by default, and never more than 32 MiB.
-    pub amqp_payload_max: Option<usize>,
-    /// Prefixes of names, and how many bytes of messages their queues may store together. In a cluster, each node counts those that it leads.
-    pub prefix_bytes: std::collections::BTreeMap<String, u64>,
-}
-
-impl ExtraOptions {
-    pub(super) fn retention_ms(&self) -> Option<u64> {
-        self.retention.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1_000))
-    }
-}
 
 /// How a broker is started.
 #[derive(Clone, Debug)]
@@ -67,6 +50,12 @@ pub struct BrokerOptions {
     pub answer_max: Duration,
     /// How fast tenants may publish over HTTP; no limits by default. [`Broker::publish`](super::Broker::publish) is not limited.
     pub rates: Rates,
+    /// Ready and dead messages of all queues go when they have not changed for so long, at least a second. None by default.
+    pub retention: Option<Duration>,
+    /// The most bytes of a payload over AMQP: 16 MiB by default, and never more than 32 MiB.
+    pub amqp_payload_max: Option<usize>,
+    /// Prefixes of names, and how many bytes of messages their queues may store together. In a cluster, each node counts those that it leads.
+    pub prefix_bytes: BTreeMap<String, u64>,
     /// The file system; the machine's if none is named.
     pub fs: Option<Arc<dyn FileSystem>>,
     /// The clock; the machine's if none is named.
@@ -95,6 +84,9 @@ impl BrokerOptions {
             shards_used: crate::logs::SHARDS,
             answer_max: Duration::from_secs(30),
             rates: Rates::default(),
+            retention: None,
+            amqp_payload_max: None,
+            prefix_bytes: BTreeMap::new(),
             fs: None,
             clock: None,
         }
@@ -109,6 +101,10 @@ impl BrokerOptions {
             receive_max: self.receive_max.clamp(least.receive_max, crate::api::RECEIVE_CEILING),
             wait_max: self.wait_max.max(least.wait_max),
         }
+    }
+
+    pub(super) fn retention_ms(&self) -> Option<u64> {
+        self.retention.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1_000))
     }
 
     pub(super) fn key_window_ms(&self) -> u64 {

@@ -1,11 +1,13 @@
 //! What became of a message, and the result that came with its ack.
 
 use super::Broker;
-use crate::api::{Fault, MessageState, MessageView, QueueId, RESULT_MAX, Seq, Settled};
+use crate::api::{
+    Fault, MessageState, MessageView, QueueId, RESULT_MAX, Seq, Settled, Settlement, Verb,
+};
 use crate::feed::Kind;
 use crate::name::QueueName;
 use crate::outcome::{Entry, Missing, Outcome, Outcomes, unread};
-use crate::owner::Command;
+use crate::owner::{Command, Notes};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,12 +54,12 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Broker::settle`], and a result that is too large.
-    pub(crate) async fn ack_with_result(
+    pub(super) async fn ack_with_result(
         &self,
         name: &QueueName,
         receipt: String,
         result: &str,
-    ) -> Result<(Vec<Settled>, bool), Fault> {
+    ) -> Result<Settlement, Fault> {
         if result.len() > RESULT_MAX {
             let len = result.len();
             let said = format!(
@@ -67,8 +69,8 @@ impl Broker {
         }
         let queue = self.inner.registry.find(name)?.id;
         let delivery = self.inner.results.receipts.read(queue, &receipt);
-        let ack = |queue, answer| Command::AckWithResult(queue, receipt, result.into(), answer);
-        let settled = self.checked(name, self.ask(name, ack).await?).await?;
+        let notes = Notes { result: Some(result.into()), ..Notes::default() };
+        let results = self.end_deliveries(name, Verb::Ack, vec![receipt], notes).await?;
         let outcomes = &self.inner.results.outcomes;
         if let Some(id) = &delivery {
             let _ = timeout(RESULT_WAIT, outcomes.write_now(queue, id.seq)).await;
@@ -77,9 +79,11 @@ impl Broker {
             .filter(|id| !outcomes.is_only_in_memory(queue, id.seq))
             .map(|id| outcomes.kept(queue, id.seq))
         {
-            Some(Err(Missing::Unread)) if settled == [Settled::Already] => Err(unread()),
-            Some(Ok((entry, _))) => Ok((settled, entry.result.is_some())),
-            _ => Ok((settled, false)),
+            Some(Err(Missing::Unread)) if results == [Settled::Already] => Err(unread()),
+            Some(Ok((entry, _))) => {
+                Ok(Settlement { is_result_kept: entry.result.is_some(), ..results.into() })
+            }
+            _ => Ok(results.into()),
         }
     }
 
@@ -151,7 +155,7 @@ impl Broker {
         };
         if let Ok(known) = kept() {
             if self.cluster().is_some() {
-                self.look(name, Command::WhenDurable).await?;
+                self.look(name, Command::when_durable).await?;
             }
             return known;
         }
@@ -172,7 +176,7 @@ impl Broker {
             Err(fault) => return Err(fault),
         };
         // Its end is in the owner's memory, and may not be durable and announced yet.
-        self.look(name, Command::WhenDurable).await?;
+        self.look(name, Command::when_durable).await?;
         let is_in_queue = in_queue.is_some();
         let unkept = || {
             let outcome = match (in_queue, outcomes.listed(queue, seq)) {

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
-use crate::api::{Band, Fault, Feature, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
+use crate::api::{Band, Fault, Feature, LARGE_PAYLOAD_MAX, QueueSettings, Restoring, merge_patch};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -91,7 +91,7 @@ impl Broker {
             return Err(invalid(format_args!("broker.queues_max is {max}: too few for {queues}")));
         }
         if self.is_large(needs.largest) {
-            self.check_storable(needs.largest).await.map_err(invalid)?;
+            self.check_storable(needs.largest).map_err(invalid)?;
         }
         // Each message has three copies. A node with a smaller disk than this one makes the restore wait.
         let nodes = self.cluster().map_or(1, |cluster| cluster.peers().len() as u64 + 1).max(3);
@@ -140,10 +140,10 @@ impl Broker {
     async fn declare_restored(
         &self,
         name: &QueueName,
-        QueueConfig { base, extra }: QueueConfig,
+        settings: QueueSettings,
         (if_match, shard): (Option<u64>, Option<u8>),
     ) -> Result<(), Fault> {
-        let (name, settings, by) = (name.clone(), (base, Some(extra)), Declarer::Restore(shard));
+        let (name, by) = (name.clone(), Declarer::Restore(shard));
         self.change(move |store| store.declare(name.clone(), settings.clone(), if_match, by))
             .await
             .map(drop)
@@ -164,7 +164,7 @@ impl Broker {
                 )));
             }
             let restoring = Some(Restoring { backup: backup.to_owned(), verified: false });
-            let mut settings = queue.settings.clone().with_restoring(restoring);
+            let mut settings = queue.settings.with_restoring(restoring);
             if usize::from(settings.data_dir) >= self.nodes().len() {
                 settings.data_dir = 0;
             }
@@ -199,10 +199,7 @@ impl Broker {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
                 }
-                Record::Schedule(mut saved) if saved.queue == *name => {
-                    if !self.has(Feature::SchedulePayers).await {
-                        saved.schedule.payer = None;
-                    }
+                Record::Schedule(saved) if saved.queue == *name => {
                     let (definition, max) = (&saved.schedule.definition, self.bounds().payload_max);
                     crate::timetable::check(&saved.name, definition, max, now.wall_ms)?;
                     batch.schedules.push(*saved);
@@ -217,15 +214,10 @@ impl Broker {
         }
         let priority =
             batch.messages.first().map_or(0, |(first, _)| first.content.priority.priority());
-        let needs =
-            if priority > Band::HIGH { Feature::HighPriorities } else { Feature::AmqpArguments };
-        if priority >= Band::HIGH && !self.has(needs).await {
+        if priority > Band::HIGH && !self.has(Feature::HighPriorities).await {
             return Err(invalid(format!(
                 "a message can have priority {priority} only when all nodes of the cluster are upgraded"
             )));
-        }
-        if batch.messages.iter().any(|(of, _)| self.is_large_message(&of.content)) {
-            self.check_reads_parts().await?;
         }
         let store = |answer| BackupStep::Restore(backup.clone(), Box::new(batch.clone()), answer);
         let stored = async {
@@ -256,7 +248,7 @@ impl Broker {
                 }
                 let keeper = broker.inner.catalogue.current().await?;
                 let queues =
-                    keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
+                    keeper.catalogue.iter().filter(|queue| restoring(queue, &backup).is_some());
                 let mut queues = Vec::from_iter(queues.cloned());
                 let is_alone = queues.len() == keeper.catalogue.len();
                 drop(keeper);
@@ -268,13 +260,13 @@ impl Broker {
                 queues.sort_by_key(|queue| restoring(queue, &backup).map(|of| of.verified));
                 if let Some(last) = queues.last_mut() {
                     let restoring = Some(Restoring { backup: backup.clone(), verified: true });
-                    let settings = last.config().with_restoring(restoring);
+                    let settings = last.settings.with_restoring(restoring);
                     let at = (Some(last.revision), None);
-                    last.meta.revision += u64::from(settings.base != last.settings);
+                    last.revision += u64::from(settings != last.settings);
                     broker.declare_restored(&last.name, settings, at).await?;
                 }
                 for queue in &queues {
-                    let settings = queue.config().with_restoring(None);
+                    let settings = queue.settings.with_restoring(None);
                     broker
                         .declare_restored(&queue.name, settings, (Some(queue.revision), None))
                         .await?;
@@ -291,8 +283,8 @@ impl Broker {
         let (store, now) = (&self.inner.catalogue, self.inner.time.wall_ms());
         let mut keeper = store.current().await?;
         let (catalogue, mut records) = (&keeper.catalogue, Vec::new());
-        for queue in catalogue.entries().filter(|queue| restoring(queue, backup).is_some()) {
-            let (settings, revision) = (queue.config().with_restoring(None), Some(queue.revision));
+        for queue in catalogue.iter().filter(|queue| restoring(queue, backup).is_some()) {
+            let (settings, revision) = (queue.settings.with_restoring(None), Some(queue.revision));
             records.extend(
                 catalogue.plan_declare_in(|_| true, &queue.name, &settings, revision, now)?.1,
             );

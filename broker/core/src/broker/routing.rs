@@ -5,7 +5,8 @@ use crate::name::QueueName;
 use crate::owner::Listed;
 use crate::routing::{Change, Host, Topology};
 use crate::task::{Boxed, boxed, spawn};
-use std::sync::{Arc, RwLockReadGuard};
+use parking_lot::RwLockReadGuard;
+use std::sync::Arc;
 
 impl Broker {
     pub(crate) fn registry(&self) -> &crate::owner::Registry {

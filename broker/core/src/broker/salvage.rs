@@ -6,7 +6,7 @@ use super::cluster::layout;
 use crate::api::QueueId;
 use crate::backup::Hash;
 use crate::boot::Time;
-use crate::catalogue::{Catalogue, QueueEntry, Record};
+use crate::catalogue::{Catalogue, QueueMeta, Record};
 use crate::logs::{self, Store};
 use crate::outcome;
 use crate::owner::{self, Files, Saved};
@@ -88,7 +88,7 @@ fn load(
     node: &Node,
     copy: &mirror::SalvagedCopy,
     layout: owner::Layout,
-    queues: &[&QueueEntry],
+    queues: &[&QueueMeta],
     losses: &mut Vec<String>,
 ) -> Result<Vec<(QueueId, Saved)>, String> {
     let (shard, time) = (layout.shard, Time::new(Arc::new(SystemClock)));
@@ -138,9 +138,8 @@ impl Salvage {
         let catalogue = catalogue(&copies, &mut losses)?;
         export.skips_damaged = true;
         for shard in 0..logs::SHARDS {
-            let queues = Vec::from_iter(
-                catalogue.entries().filter(|queue| catalogue.shard(queue.id) == shard),
-            );
+            let queues =
+                Vec::from_iter(catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard));
             let mut found =
                 SalvagedShard { shard, queues: queues.len(), ..SalvagedShard::default() };
             let cuts = copies.shard(ShardId(shard.into())).and_then(|copy| {

@@ -1,15 +1,14 @@
 //! Schedules: each is asked of its queue's shard.
 
-use super::catalogue::Replication;
 use super::{Broker, detached};
 use crate::access::Principal;
-use crate::api::{Fault, Feature, Published, ScheduleDefinition, ScheduleSelection};
+use crate::api::{Fault, Published, ScheduleDefinition, ScheduleSelection};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo, ScheduleCommand, Shown};
 use crate::share::Who;
 use crate::task::spawn_blocking;
-use crate::timetable::{Setter, has_open_step};
+use crate::timetable::Setter;
 
 /// Checks a schedule as far as that can be done without a broker.
 ///
@@ -20,22 +19,6 @@ pub fn check_schedule(name: &QueueName, definition: &ScheduleDefinition) -> Resu
 }
 
 impl Broker {
-    /// Whether all nodes have the feature. A single broker has every feature.
-    pub(crate) async fn has(&self, feature: Feature) -> bool {
-        match self.cluster() {
-            Some(cluster) => cluster.has(feature).await,
-            None => true,
-        }
-    }
-
-    /// Refuses what a node of an earlier version would get wrong, while one may run.
-    pub(crate) async fn check_upgraded(&self, feature: Feature, what: &str) -> Result<(), Fault> {
-        match self.cluster() {
-            Some(cluster) => cluster.check_upgraded(feature, what).await,
-            None => Ok(()),
-        }
-    }
-
     /// Asks for a change, and notes it in the audit log if `verb` has a word for it. Goes on when the caller leaves.
     async fn change_schedule<T: Send + 'static>(
         &self,
@@ -64,17 +47,9 @@ impl Broker {
         definition: ScheduleDefinition,
         (principal, payer): (&Principal, Option<Who>),
     ) -> Result<(Shown, bool), Fault> {
-        self.check_upgraded(Feature::Schedules, "schedules work").await?;
-        let has_payers = self.has(Feature::SchedulePayers).await;
-        if !self.has(Feature::OpenCronSteps).await
-            && definition.cron.as_deref().is_some_and(has_open_step)
-        {
-            let why = "cron: until all nodes of the cluster are upgraded, a step needs a range, as in 0-59/5";
-            return Err(Fault::Invalid(why.into()));
-        }
         let setter = Box::new(Setter {
             tenant: principal.tenant.clone(),
-            payer: payer.filter(|of| has_payers && (of.tier.is_some() || self.limiter().is_on())),
+            payer: payer.filter(|of| of.tier.is_some() || self.limiter().is_on()),
             prefix: principal.grant.prefix.clone(),
             is_operator: principal.grant.has(crate::access::Right::Admin)
                 && principal.tenant.is_none()

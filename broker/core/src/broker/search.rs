@@ -4,8 +4,8 @@
 
 use super::Broker;
 use crate::api::{
-    Band, Fault, Fit, Found, FoundMessage, FoundState, Hit, Hits, NewMessage, Query, QueueId,
-    SEARCH_MAX, SEARCH_TEXT_MAX, Search, Seq,
+    Band, Fault, Fit, Found, FoundMessage, FoundState, NewMessage, QueueId, SEARCH_MAX,
+    SEARCH_TEXT_MAX, Search, Seq,
 };
 use crate::event::Place;
 use crate::message::{Excerpt, Matcher};
@@ -98,20 +98,23 @@ pub(super) fn parse(bytes: &[u8]) {
     crate::api::error_group(Some(&text));
     for typed in [text.chars().next_back().map(String::from), text.lines().next().map(String::from)]
     {
-        let base = Search { text: typed.clone(), ..Search::default() };
-        let matcher =
-            Matcher::new(&Query { fit: Some(Fit::Whole), typed_header: typed, ..base.into() });
+        let matcher = Matcher::new(&Search {
+            fit: Some(Fit::Whole),
+            text: typed.clone(),
+            typed_header: typed,
+            ..Search::default()
+        });
         matcher.takes_record(bytes, bytes);
         let headers = text.lines().map(|line| (line.to_owned(), line.to_owned())).collect();
         matcher.show_message(
-            &mut Hit::default(),
+            &mut FoundMessage::default(),
             &NewMessage { headers, ..NewMessage::default() },
             bytes,
         );
     }
 }
 
-fn check(Query { base: search, job, is_newest_first, .. }: &Query) -> Result<Cursor, Fault> {
+fn check(search @ Search { job, is_newest_first, .. }: &Search) -> Result<Cursor, Fault> {
     let invalid = |why: String| Fault::Invalid(why.into());
     if !(1..=SEARCH_MAX).contains(&search.limit) {
         return Err(invalid(format!("limit: 1 to {SEARCH_MAX} are allowed")));
@@ -131,13 +134,9 @@ fn check(Query { base: search, job, is_newest_first, .. }: &Query) -> Result<Cur
 }
 
 /// One more than the limit is looked for. It is where the next step begins, so that the last page of a list says that it is the last.
-fn wish(query: &Query, shows_content: bool) -> Arc<Wish> {
-    let (matcher, state, most) = (Matcher::new(query), query.base.state, query.base.limit + 1);
+fn wish(query: &Search, shows_content: bool) -> Arc<Wish> {
+    let (matcher, state, most) = (Matcher::new(query), query.state, query.limit + 1);
     Arc::new(Wish { matcher, state, most, shows_content })
-}
-
-pub(super) fn no_hits() -> Hits {
-    Hits { more_inside: Some(false), ..Hits::default() }
 }
 
 impl Broker {
@@ -145,14 +144,14 @@ impl Broker {
     pub(crate) async fn search(
         &self,
         name: &QueueName,
-        query: &Query,
+        query: &Search,
         shows_content: bool,
-    ) -> Result<Hits, Fault> {
+    ) -> Result<Found, Fault> {
         let (cursor, wish) = (check(query)?, wish(query, shows_content));
         if !query.ids.is_empty() {
             return self.look_up(name, query, &wish).await;
         }
-        let (queue, mut found) = (self.inner.registry.find(name)?.id, no_hits());
+        let (queue, mut found) = (self.inner.registry.find(name)?.id, Found::default());
         if let Cursor::Lane(from) = cursor
             && wish.state != Some(FoundState::Finished)
         {
@@ -169,7 +168,7 @@ impl Broker {
             let thread = self.inner.searches.take().await?;
             found = on_thread(thread, work).await.map_err(|_| stopping())??;
             // A cluster keeps an outcome before its event is durable.
-            self.look(name, Command::WhenDurable).await?;
+            self.look(name, Command::when_durable).await?;
         }
         self.check_owned(name).await?;
         Ok(found)
@@ -181,8 +180,8 @@ impl Broker {
         name: &QueueName,
         limit: usize,
     ) -> Result<Found, Fault> {
-        let wish = wish(&Search { limit, ..Search::default() }.into(), false);
-        self.search_lanes(name, START, &wish, 1).await.map(Found::from)
+        let wish = wish(&Search { limit, ..Search::default() }, false);
+        self.search_lanes(name, START, &wish, 1).await
     }
 
     /// Reads several windows at once, and takes what they found in order.
@@ -192,8 +191,8 @@ impl Broker {
         from: Place,
         wish: &Arc<Wish>,
         threads: usize,
-    ) -> Result<Hits, Fault> {
-        let (mut found, mut reading, mut next) = (no_hits(), VecDeque::new(), Some(from));
+    ) -> Result<Found, Fault> {
+        let (mut found, mut reading, mut next) = (Found::default(), VecDeque::new(), Some(from));
         let (mut messages, mut bytes, mut windows, mut begun) = (0, 0, 0, 0);
         loop {
             // A step ends with a full round, so that no thread waits for the last window.
@@ -220,10 +219,10 @@ impl Broker {
             bytes += read.bytes;
             found.scanned += read.messages;
             found.unreadable += read.unreadable;
-            found.more_inside = found.more_inside.max(Some(read.more_inside));
+            found.more_inside |= read.more_inside;
             for (place, message) in read.found {
                 if found.messages.len() + 1 == wish.most {
-                    return Ok(Hits { next: Some(Cursor::Lane(place).to_string()), ..found });
+                    return Ok(Found { next: Some(Cursor::Lane(place).to_string()), ..found });
                 }
                 found.messages.push(message);
             }
@@ -232,7 +231,7 @@ impl Broker {
                 next = read.left_at;
             }
         }
-        Ok(Hits { next: next.map(|place| Cursor::Lane(place).to_string()), ..found })
+        Ok(Found { next: next.map(|place| Cursor::Lane(place).to_string()), ..found })
     }
 }
 
@@ -241,8 +240,8 @@ fn search_outcomes(
     outcomes: &Outcomes,
     (queue, mut from, is_backward): (QueueId, Seq, bool),
     wish: &Wish,
-    mut found: Hits,
-) -> Result<Hits, Fault> {
+    mut found: Found,
+) -> Result<Found, Fault> {
     let (nothing, mut bytes) = (Excerpt::default(), 0);
     loop {
         let entries = outcomes.kept_beyond(queue, (from, is_backward), OUTCOMES_AT_ONCE)?;
@@ -252,13 +251,13 @@ fn search_outcomes(
             let is_taken = fit.is_some_and(|fit| wish.matcher.wants(fit));
             let is_full = is_taken && found.messages.len() + 1 == wish.most;
             if is_full || found.scanned >= STEP_MESSAGES || bytes >= STEP_BYTES {
-                return Ok(Hits { next: Some(Cursor::Outcome(outcome.seq).to_string()), ..found });
+                return Ok(Found { next: Some(Cursor::Outcome(outcome.seq).to_string()), ..found });
             }
             (found.scanned, bytes) = (found.scanned + 1, bytes + result.len() as u64);
             if is_taken {
                 found.messages.push(finished(entry, wish));
             } else if fit == Some(Fit::Inside) {
-                found.more_inside = Some(true);
+                found.more_inside = true;
             }
         }
         let last = entries.get(OUTCOMES_AT_ONCE - 1).map(|last| last.outcome.seq.0);
@@ -269,8 +268,11 @@ fn search_outcomes(
     }
 }
 
-pub(super) fn finished(Entry { outcome, result, excerpt, .. }: &Entry, wish: &Wish) -> Hit {
-    let mut hit = Hit::from(FoundMessage {
+pub(super) fn finished(
+    Entry { outcome, result, excerpt, .. }: &Entry,
+    wish: &Wish,
+) -> FoundMessage {
+    let mut hit = FoundMessage {
         id: outcome.seq.to_string(),
         state: FoundState::Finished,
         attempts: outcome.attempts,
@@ -280,7 +282,7 @@ pub(super) fn finished(Entry { outcome, result, excerpt, .. }: &Entry, wish: &Wi
         reason: outcome.reason.map(|reason| reason.name().to_owned()),
         error: outcome.error.as_deref().map(str::to_owned),
         ..FoundMessage::default()
-    });
+    };
     if wish.shows_content {
         wish.matcher.show_outcome(
             &mut hit,

@@ -8,12 +8,12 @@ use super::owners::Owners;
 use super::settings::Settings;
 use super::survey::Activity;
 use super::transfer::Transfers;
-use super::{BrokerOptions, ExtraOptions, Inner, ShardLog, StartError, Writers};
+use super::{BrokerOptions, Inner, ShardLog, StartError, Writers};
 use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
 use crate::boot::Time;
-use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueEntry, Record};
+use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
@@ -24,12 +24,13 @@ use crate::reserve::Account;
 use crate::schedule::Budget;
 use crate::task::{spawn, spawn_blocking};
 use crate::throttle::Grantor;
+use parking_lot::Mutex;
 use plimsoll::fs::FileSystem;
 use plimsoll::{Log, LogName, NewRecord, Node, SpareBudget, WriteClass};
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
 /// Threads that may block on one device at a time.
@@ -399,7 +400,6 @@ fn sweep(
 
 pub(super) async fn start(
     options: BrokerOptions,
-    extra: ExtraOptions,
     cluster: Option<ClusterOptions>,
 ) -> Result<Inner, StartError> {
     if cluster.is_some() && options.data.len() > 1 {
@@ -434,8 +434,8 @@ pub(super) async fn start(
     let memory = Arc::new(crate::share::MemoryAccount::new(first.pressure().memory.limit));
     let registry = Arc::new(Registry::new(Arc::clone(&memory)));
     super::catalogue::Store::note_tenants(&keeper.catalogue, &registry.tenancy, &time);
-    if !extra.prefix_bytes.is_empty() {
-        registry.stored.get_or_init(|| crate::share::StoredBytes::new(&extra.prefix_bytes));
+    if !options.prefix_bytes.is_empty() {
+        registry.stored.get_or_init(|| crate::share::StoredBytes::new(&options.prefix_bytes));
     }
     let in_flight = Arc::new(AtomicU64::new(0));
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
@@ -466,7 +466,6 @@ pub(super) async fn start(
     let settings = Arc::new(Settings::new(configured, admin, limiter, nodes.clone(), time.clone()));
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
     let large = Arc::new(super::large::limits(&nodes, &options, &memory));
-    registry.set_older_nodes(cluster.is_some());
     registry.awaits_format_4.store(cluster.is_some(), std::sync::atomic::Ordering::Relaxed);
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
@@ -522,9 +521,8 @@ pub(super) async fn start(
                 cluster.add(Vacant { shared, layout: layout(shard), files: files.clone(), inbox });
                 owners.push(handle);
             }
-            let owner_of =
-                |meta: &QueueEntry| &owners[usize::from(keeper.catalogue.shard(meta.id))];
-            keeper.catalogue.entries().for_each(|meta| registry.put(meta, owner_of(meta)));
+            let owner_of = |meta: &QueueMeta| &owners[usize::from(keeper.catalogue.shard(meta.id))];
+            keeper.catalogue.iter().for_each(|meta| registry.put(meta, owner_of(meta)));
             continue;
         }
         let (sweeping, catalogue) = (node.clone(), keeper.catalogue.clone());
@@ -534,8 +532,8 @@ pub(super) async fn start(
         let files = Files { given_up, ..files };
         for shard in 0..format.shards {
             let (layout, catalogue) = (layout(shard), &keeper.catalogue);
-            let listed: Vec<(QueueEntry, _)> = catalogue
-                .entries()
+            let listed: Vec<(QueueMeta, _)> = catalogue
+                .iter()
                 .filter(|meta| {
                     meta.settings.data_dir == dir && logs::shard(meta.id, format.shards) == shard
                 })
@@ -584,7 +582,8 @@ pub(super) async fn start(
     let courier = cluster.clone().map(|of| of as _);
     let meters = nodes.iter().map(|_| Default::default()).collect();
     Ok(Inner {
-        extra,
+        retention_ms: options.retention_ms(),
+        amqp_payload_max: options.amqp_payload_max,
         catalogue: catalogue.into(),
         transfers: Transfers::start(Arc::clone(&registry), courier, time.clone()),
         writers: Writers {

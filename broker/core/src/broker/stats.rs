@@ -1,7 +1,6 @@
 //! The counters of all shards, added up.
 
 use super::Broker;
-use crate::task::lock;
 use std::sync::atomic::Ordering;
 
 /// What the broker did since its start, in numbers.
@@ -67,7 +66,7 @@ impl Broker {
             ..BrokerStats::default()
         };
         for owner in &self.inner.owners.all {
-            let tally = *lock(&owner.tally);
+            let tally = *owner.tally.lock();
             sum.published += tally.all.published;
             sum.shard_log_published += tally.shared;
             sum.shard_log_moved += tally.moved;
@@ -93,12 +92,12 @@ impl Broker {
 
     /// Deaths, without those by which a delay queue passes its messages on.
     pub(crate) fn given_up(&self) -> u64 {
-        let tallies = self.inner.owners.all.iter().map(|owner| *lock(&owner.tally));
+        let tallies = self.inner.owners.all.iter().map(|owner| *owner.tally.lock());
         tallies.map(|tally| tally.all.dead.saturating_sub(tally.delays_ended)).sum()
     }
 
     /// Apart from [`BrokerStats`], where a new field would break its users' literals.
     pub(crate) fn snapshots(&self) -> u64 {
-        self.inner.owners.all.iter().map(|owner| lock(&owner.tally).snapshots).sum()
+        self.inner.owners.all.iter().map(|owner| owner.tally.lock().snapshots).sum()
     }
 }

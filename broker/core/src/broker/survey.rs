@@ -56,7 +56,7 @@ impl Broker {
             if asked < last.1 {
                 return Arc::clone(&last.0);
             }
-            let surveys = inner.owners.all.iter().map(|owner| owners::ask(owner, Command::Survey));
+            let surveys = inner.owners.all.iter().map(|owner| owners::ask(owner, Command::survey));
             let _ = timeout(WAIT_MAX, join_all(surveys)).await;
             let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
             // Many queues take milliseconds: not on a thread that carries publishes.

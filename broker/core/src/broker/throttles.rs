@@ -1,11 +1,11 @@
 //! Throttles: declared, held and looked at. The grantor knows their counts, and the owners know what waits.
 
 use super::cluster::lending::{LENDER, Lending, ask, waits_for};
-use super::{Broker, Received, check_receipts, in_time, owners};
+use super::{Broker, Received, in_time, owners};
 use crate::access::Grant;
 use crate::api::{
-    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, Feature, HOLD_MAX, HoldScope,
-    Limit, NoMessages, QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
+    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, Limit, NoMessages,
+    QueueThrottles, Receive, Throttle, ThrottleView, Waits, bounds,
 };
 use crate::audit::counted;
 use crate::name::QueueName;
@@ -57,58 +57,6 @@ impl Broker {
         declaration: Declaration,
     ) -> Result<Received, Fault> {
         self.receive_on_credit(name, ask, None, Some(Arc::new(declaration))).await
-    }
-
-    /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.
-    ///
-    /// # Errors
-    /// As [`Broker::settle`], or a time out of bounds.
-    pub async fn nack_and_hold(
-        &self,
-        name: &QueueName,
-        receipts: Vec<String>,
-        scope: HoldScope,
-        time: Duration,
-    ) -> Result<Vec<Settled>, Fault> {
-        check_receipts(&receipts)?;
-        bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
-        let nack = |queue, answer| {
-            Command::Throttle(queue, ThrottleCommand::Nack(receipts, scope, time, answer))
-        };
-        self.checked(name, self.ask(name, nack).await?).await
-    }
-
-    pub(crate) async fn postpone(
-        &self,
-        name: &QueueName,
-        receipts: Vec<String>,
-        mut error: String,
-        time: Duration,
-    ) -> Result<Vec<Settled>, Fault> {
-        check_receipts(&receipts)?;
-        bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
-        error.truncate(error.floor_char_boundary(crate::event::ERROR_MAX));
-        let is_stored = self.has(Feature::Postponing).await;
-        let nack = |queue, answer| {
-            Command::Throttle(
-                queue,
-                ThrottleCommand::Postpone((receipts, (error, is_stored)).into(), time, answer),
-            )
-        };
-        self.checked(name, self.ask(name, nack).await?).await
-    }
-
-    pub(crate) async fn note_hold(
-        &self,
-        name: &QueueName,
-        error: &str,
-        time: Duration,
-    ) -> Result<(), Fault> {
-        let error = error[..error.floor_char_boundary(crate::event::ERROR_MAX)].to_owned();
-        let note = |queue, answer| {
-            Command::Throttle(queue, ThrottleCommand::NoteHold(error, time.min(HOLD_MAX), answer))
-        };
-        self.ask(name, note).await
     }
 
     /// Closes a bucket for so long from now. Zero opens it. An empty key names the shared bucket.

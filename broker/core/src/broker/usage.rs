@@ -4,10 +4,11 @@
 use super::{Broker, Inner, owners};
 use crate::logs::{self, SHARDS};
 use crate::owner::Command;
-use crate::task::{Boxed, boxed, lock, spawn_blocking};
+use crate::task::{Boxed, boxed, spawn_blocking};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use plimsoll::inspect::DiskUsage;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -72,7 +73,7 @@ impl Inner {
         let mut asked = Vec::new();
         for (shard, owner) in shards {
             if is_led(shard) {
-                let answer = timeout(ANSWER_MAX, owners::ask(owner, Command::NeededBytes));
+                let answer = timeout(ANSWER_MAX, owners::ask(owner, Command::needed_bytes));
                 asked.push(async move { Some((shard, answer.await.ok()?.ok()?)) });
             }
         }
@@ -87,7 +88,7 @@ impl Inner {
             needed.extend(cluster.needed_by_peers().await);
         }
         let measured = usage.map(|usage| (deduct_finished(usage, &needed), Instant::now()));
-        let mut begun = lock(&self.activity.meters[dir].begun);
+        let mut begun = self.activity.meters[dir].begun.lock();
         self.activity.meters[dir].last.send_replace(measured);
         *begun = None;
     }
@@ -98,7 +99,7 @@ impl Inner {
             at.elapsed() < KEPT_FOR_AN_ENTRY * u32::try_from(usage.entries).unwrap_or(u32::MAX)
         });
         if !is_fresh && self.owners.check_running().is_ok() {
-            let begun = *lock(&self.activity.meters[dir].begun).get_or_insert_with(|| {
+            let begun = *self.activity.meters[dir].begun.lock().get_or_insert_with(|| {
                 tokio::spawn(boxed(Arc::clone(self).measure(dir)));
                 Instant::now()
             });

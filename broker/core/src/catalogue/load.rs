@@ -1,6 +1,6 @@
 //! Reading a catalogue's log.
 
-use super::{Catalogue, Format, Misfit, Newer, QueueEntry, QueueMeta, Record};
+use super::{Catalogue, Format, Misfit, Newer, QueueMeta, Record};
 use crate::api::QueueId;
 use plimsoll::Offset;
 
@@ -158,10 +158,7 @@ impl Loader {
 impl Compaction {
     fn push(&mut self, queue: QueueMeta, newer: Option<Newer>) -> Result<(), Misfit> {
         self.queues += 1;
-        let queue = QueueEntry::new(queue, newer.as_ref())?;
-        self.catalogue
-            .newer
-            .extend(newer.filter(Newer::has_unknown).map(|newer| (queue.id, newer)));
+        self.catalogue.newer.extend(newer.map(|newer| (queue.id, newer)));
         self.catalogue.restore(queue)
     }
 
@@ -181,7 +178,7 @@ impl Compaction {
 
 impl Catalogue {
     /// Puts in a queue of a compaction: in the order of names, and so not in that of numbers.
-    fn restore(&mut self, queue: QueueEntry) -> Result<(), Misfit> {
+    fn restore(&mut self, queue: QueueMeta) -> Result<(), Misfit> {
         let id = queue.id;
         self.check_settings(&queue)?;
         if queue.revision == 0 {

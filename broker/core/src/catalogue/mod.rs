@@ -18,7 +18,6 @@ mod tests;
 pub use admin::AdminChange;
 pub(crate) use admin::{Admin, tenants_of};
 pub use load::{BadCatalogue, Loader};
-pub(crate) use record::QueueEntry;
 pub use record::{Format, Id, Newer, QueueMeta, Record, VERSION};
 
 use crate::api::QueueId;
@@ -70,7 +69,7 @@ impl PartialEq for Deleted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Catalogue {
     format: Format,
-    by_name: BTreeMap<QueueName, QueueEntry>,
+    by_name: BTreeMap<QueueName, QueueMeta>,
     names: BTreeMap<QueueId, QueueName>,
     /// How many queues each shard has, if any.
     by_shard: BTreeMap<u8, usize>,
@@ -149,10 +148,6 @@ impl Catalogue {
     /// A queue by its name.
     #[must_use]
     pub fn get(&self, name: &QueueName) -> Option<&QueueMeta> {
-        self.entry(name).map(|queue| &queue.meta)
-    }
-
-    pub(crate) fn entry(&self, name: &QueueName) -> Option<&QueueEntry> {
         self.by_name.get(name)
     }
 
@@ -170,17 +165,13 @@ impl Catalogue {
 
     /// All, by name.
     pub fn iter(&self) -> impl Iterator<Item = &QueueMeta> {
-        self.entries().map(|queue| &queue.meta)
-    }
-
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &QueueEntry> {
         self.by_name.values()
     }
 
     /// Those whose name comes after this text, by name; all for `None`.
     pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = &QueueMeta> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, queue)| &queue.meta)
+        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, queue)| queue)
     }
 
     pub(crate) fn with_prefix<'a>(
@@ -188,8 +179,7 @@ impl Catalogue {
         prefix: &'a str,
     ) -> impl Iterator<Item = &'a QueueMeta> {
         let rest = self.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        rest.map(|(_, queue)| &queue.meta)
-            .take_while(move |of| of.name.as_str().starts_with(prefix))
+        rest.map(|(_, queue)| queue).take_while(move |of| of.name.as_str().starts_with(prefix))
     }
 
     /// The oldest queue that names this dead-letter queue.
@@ -238,7 +228,7 @@ impl Catalogue {
     pub fn apply(&mut self, record: &Record) -> Result<(), Misfit> {
         let (record, newer) = record.parts();
         match record {
-            Record::Declare { id, name, settings, revision, at_ms, first_id } => {
+            Record::Declare { id, name, settings, revision, at_ms, first_id, states_max_dead } => {
                 let at_ms = *at_ms;
                 let created_ms = self.get_id(*id).map_or(at_ms, |queue| queue.created_ms);
                 let meta = QueueMeta {
@@ -249,9 +239,10 @@ impl Catalogue {
                     created_ms,
                     changed_ms: at_ms,
                     first_id: self.get_id(*id).map_or(*first_id, |queue| queue.first_id),
+                    states_max_dead: *states_max_dead,
                 };
-                self.set(QueueEntry::new(meta, newer)?)?;
-                self.newer.extend(newer.filter(|of| of.has_unknown()).map(|of| (*id, of.clone())));
+                self.set(meta)?;
+                self.newer.extend(newer.map(|newer| (*id, newer.clone())));
                 Ok(())
             }
             Record::Delete { id, .. } => {
@@ -279,7 +270,7 @@ impl Catalogue {
     }
 
     /// Puts a new queue in, or an old one's new settings.
-    fn set(&mut self, queue: QueueEntry) -> Result<(), Misfit> {
+    fn set(&mut self, queue: QueueMeta) -> Result<(), Misfit> {
         let (id, name) = (queue.id, &queue.name);
         self.check_settings(&queue)?;
         match self.get_id(id) {
@@ -305,7 +296,7 @@ impl Catalogue {
     }
 
     /// Returns the queue that had its name.
-    fn put(&mut self, queue: QueueEntry) -> Option<QueueEntry> {
+    fn put(&mut self, queue: QueueMeta) -> Option<QueueMeta> {
         let (old, shard) = (self.take(&queue.name), self.shard(queue.id));
         *self.by_shard.entry(shard).or_default() += 1;
         self.senders.extend(queue.settings.dead_letter_queue.clone().map(|to| (to, queue.id)));
@@ -313,7 +304,7 @@ impl Catalogue {
         old
     }
 
-    fn take(&mut self, name: &QueueName) -> Option<QueueEntry> {
+    fn take(&mut self, name: &QueueName) -> Option<QueueMeta> {
         let queue = self.by_name.remove(name)?;
         let shard = self.shard(queue.id);
         if let Some(count @ 2..) = self.by_shard.remove(&shard) {
@@ -354,14 +345,9 @@ impl Catalogue {
     #[must_use]
     pub fn compaction(&self) -> Vec<Record> {
         let begin = Record::Begin { format: self.format.clone(), next_id: self.next_id };
-        let queues = self.entries().map(|queue| {
-            let known = || match queue.states_max_dead {
-                true => Some(Newer::stating_max_dead(&queue.config())),
-                false => Newer::of(&queue.config()),
-            };
-            let newer = self.newer(queue.id).cloned().or_else(known);
-            Record::Queue(queue.meta.clone()).with(newer)
-        });
+        let queues = self
+            .iter()
+            .map(|queue| Record::Queue(queue.clone()).with(self.newer(queue.id).cloned()));
         let end = Record::End { queues: self.len() as u64 };
         let routing = self.topology.changes().map(AdminChange::Routing);
         let admin = self.admin.changes().chain(routing).map(Record::Carried);

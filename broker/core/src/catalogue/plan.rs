@@ -1,7 +1,7 @@
 //! What a declaration and a deletion are answered, and what is to be written for them.
 
-use super::{Catalogue, Newer, QUEUES_MAX, QueueMeta, Record};
-use crate::api::{Declared, ExtraSettings, Fault, QueueConfig, QueueId, QueueSettings};
+use super::{Catalogue, QUEUES_MAX, QueueMeta, Record};
+use crate::api::{Declared, Fault, QueueId, QueueSettings};
 use crate::name::QueueName;
 
 impl Catalogue {
@@ -19,8 +19,7 @@ impl Catalogue {
         if_match: Option<u64>,
         now_ms: u64,
     ) -> Result<(Declared, Option<Record>), Fault> {
-        let config = QueueConfig { base: settings.clone(), extra: self.extra(name) };
-        self.plan_declare_among(u8::MAX, name, &config, if_match, now_ms)
+        self.plan_declare_among(u8::MAX, name, settings, if_match, now_ms)
     }
 
     /// The same, where a new queue must belong to one of so many shards. They are counted from that of queue 1.
@@ -28,7 +27,7 @@ impl Catalogue {
         &self,
         shards: u8,
         name: &QueueName,
-        settings: &QueueConfig,
+        settings: &QueueSettings,
         if_match: Option<u64>,
         now_ms: u64,
     ) -> Result<(Declared, Option<Record>), Fault> {
@@ -42,12 +41,12 @@ impl Catalogue {
         &self,
         is_wanted: impl Fn(u8) -> bool,
         name: &QueueName,
-        settings: &QueueConfig,
+        settings: &QueueSettings,
         if_match: Option<u64>,
         now_ms: u64,
     ) -> Result<(Declared, Option<Record>), Fault> {
         settings.check().map_err(|error| invalid(error.to_string()))?;
-        let queue = self.entry(name);
+        let queue = self.get(name);
         let at = queue.map_or(0, |queue| queue.revision);
         // Without a queue no revision is the right one, not even 0.
         if if_match.is_some_and(|wanted| queue.is_none() || wanted != at) {
@@ -60,7 +59,7 @@ impl Catalogue {
         if let Some(newer) = self.newer(queue.id) {
             return Err(Fault::NotServed(newer.why().into()));
         }
-        if queue.config() == *settings {
+        if queue.settings == *settings {
             return Ok((Declared::Same(at), None));
         }
         if if_match.is_none() {
@@ -89,16 +88,11 @@ impl Catalogue {
         Ok((Declared::Changed(revision), Some(declare(queue.id, name, settings, revision, now_ms))))
     }
 
-    /// What a declaration with only [`QueueSettings`] leaves as it is.
-    pub(crate) fn extra(&self, name: &QueueName) -> ExtraSettings {
-        self.entry(name).map(|queue| queue.extra.clone()).unwrap_or_default()
-    }
-
     fn plan_new(
         &self,
         id: QueueId,
         name: &QueueName,
-        settings: &QueueConfig,
+        settings: &QueueSettings,
         now_ms: u64,
     ) -> Result<(Declared, Option<Record>), Fault> {
         let directories = self.format().directories.len();
@@ -127,7 +121,7 @@ impl Catalogue {
 
     /// Dead letters must go to a queue that is there, and never come back to this one: each would go round for ever. By names, so
     /// that it also holds for a queue that was deleted and is declared again.
-    fn check_letters(&self, name: &QueueName, settings: &QueueConfig) -> Result<(), Fault> {
+    fn check_letters(&self, name: &QueueName, settings: &QueueSettings) -> Result<(), Fault> {
         let Some(first) = settings.dead_letter_queue.as_deref() else { return Ok(()) };
         let mut next = Some(first);
         // There was no round before this, so that the way ends.
@@ -168,19 +162,19 @@ impl Catalogue {
 fn declare(
     id: QueueId,
     name: &QueueName,
-    settings: &QueueConfig,
+    settings: &QueueSettings,
     revision: u64,
     at_ms: u64,
 ) -> Record {
     Record::Declare {
         id,
         name: name.clone(),
-        settings: settings.base.clone(),
+        settings: settings.clone(),
         revision,
         at_ms,
         first_id: None,
+        states_max_dead: false,
     }
-    .with(Newer::of(settings))
 }
 
 fn invalid(said: String) -> Fault {

@@ -1,8 +1,9 @@
 //! The catalogue's records: one JSON object each, on one line, so that `plimsoll read` shows them as they are.
 
-use super::{AdminChange, Misfit};
-use crate::api::{ExtraSettings, QueueConfig, QueueId, QueueSettings, Seq, is_default};
+use super::AdminChange;
+use crate::api::{QueueId, QueueSettings, Seq};
 use crate::name::QueueName;
+use hex::FromHex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value};
 use std::fmt;
@@ -18,15 +19,13 @@ impl Id {
     /// Reads what is displayed.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let digits = text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let number = u128::from_str_radix(text, 16).ok().filter(|_| digits)?;
-        Some(Self(number.to_be_bytes()))
+        FromHex::from_hex(text).ok().map(Self)
     }
 }
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -65,11 +64,9 @@ impl fmt::Debug for Format {
 }
 
 /// What is known of a queue.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueMeta {
     /// Its number, for ever.
-    #[serde(with = "queue_id")]
     pub id: QueueId,
     /// Its name.
     pub name: QueueName,
@@ -82,8 +79,9 @@ pub struct QueueMeta {
     /// When it got these settings, Unix milliseconds.
     pub changed_ms: u64,
     /// The id of its first message, if that is not 1. It is above the ids of all earlier queues of its name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_id: Option<u64>,
+    /// Its `max_dead` was set to the earlier default on purpose. Earlier versions leave that value out.
+    pub states_max_dead: bool,
 }
 
 impl QueueMeta {
@@ -92,41 +90,7 @@ impl QueueMeta {
     }
 }
 
-/// A queue with all its settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct QueueEntry {
-    pub(crate) meta: QueueMeta,
-    pub(crate) extra: ExtraSettings,
-    /// See [`Newer::stating_max_dead`].
-    pub(crate) states_max_dead: bool,
-}
-
-impl QueueEntry {
-    /// From the parts of a record.
-    pub(super) fn new(meta: QueueMeta, newer: Option<&Newer>) -> Result<Self, Misfit> {
-        let read = newer.map(|of| read_settings(of.all.clone())).transpose().map_err(Misfit)?;
-        let states_max_dead = newer.is_some_and(|newer| states_max_dead(&newer.all));
-        Ok(Self {
-            meta,
-            extra: read.map(|(config, _)| config.extra).unwrap_or_default(),
-            states_max_dead,
-        })
-    }
-
-    pub(crate) fn config(&self) -> QueueConfig {
-        QueueConfig { base: self.settings.clone(), extra: self.extra.clone() }
-    }
-}
-
-impl std::ops::Deref for QueueEntry {
-    type Target = QueueMeta;
-
-    fn deref(&self) -> &QueueMeta {
-        &self.meta
-    }
-}
-
-/// Settings of a queue that [`QueueSettings`] cannot hold, such as those of a later version. They are written back as they are.
+/// All settings of a queue of which this version cannot read some. They are written back as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newer {
     all: Map<String, Value>,
@@ -134,23 +98,6 @@ pub struct Newer {
 }
 
 impl Newer {
-    /// What a record needs beside its [`QueueSettings`], if anything.
-    pub(super) fn of(config: &QueueConfig) -> Option<Self> {
-        (!is_default(&config.extra)).then(|| Self { all: declared(config), unknown: Vec::new() })
-    }
-
-    /// For a `max_dead` that was set to its earlier default on purpose. Earlier versions leave that value out.
-    pub(super) fn stating_max_dead(config: &QueueConfig) -> Self {
-        let mut all = declared(config);
-        all.insert(MAX_DEAD.to_owned(), config.max_dead.into());
-        Self { all, unknown: Vec::new() }
-    }
-
-    /// Whether this version cannot read some of them.
-    pub(crate) const fn has_unknown(&self) -> bool {
-        !self.unknown.is_empty()
-    }
-
     /// Why the queue is not served, and what helps.
     #[must_use]
     pub fn why(&self) -> String {
@@ -184,6 +131,8 @@ pub enum Record {
         at_ms: u64,
         /// See [`QueueMeta::first_id`]. Only a new queue has it.
         first_id: Option<u64>,
+        /// See [`QueueMeta::states_max_dead`].
+        states_max_dead: bool,
     },
     /// A queue is gone, with all that it holds.
     Delete {
@@ -215,45 +164,41 @@ pub enum Record {
 }
 
 /// What a record means by leaving a setting out. This is part of the format, so it does not follow the defaults of new queues.
-fn unstated() -> QueueConfig {
+fn unstated() -> QueueSettings {
     let max_dead = QueueSettings::EARLIER_MAX_DEAD;
-    QueueSettings { retry_delay_ms: 0, max_dead, ..QueueSettings::default() }.into()
-}
-
-const MAX_DEAD: &str = "max_dead";
-
-fn states_max_dead(all: &Map<String, Value>) -> bool {
-    all.get(MAX_DEAD).is_some_and(|value| *value == QueueSettings::EARLIER_MAX_DEAD)
+    QueueSettings { retry_delay_ms: 0, max_dead, ..QueueSettings::default() }
 }
 
 /// The settings that differ from [`unstated`]. So a new setting changes no record of a queue that does not use it, and a version that does
 /// not know it serves that queue.
-fn declared(settings: &QueueConfig) -> Map<String, Value> {
-    let all = |settings: &QueueConfig| match serde_json::to_value(settings) {
+fn declared(settings: &QueueSettings, states_max_dead: bool) -> Map<String, Value> {
+    let all = |settings: &QueueSettings| match serde_json::to_value(settings) {
         Ok(Value::Object(all)) => all,
         // A struct is always an object.
         _ => Map::new(),
     };
     let defaults = all(&unstated());
-    let changed = |(name, value): &(String, Value)| defaults.get(name) != Some(value);
+    let changed = |(name, value): &(String, Value)| {
+        defaults.get(name) != Some(value) || states_max_dead && name == "max_dead"
+    };
     all(settings).into_iter().filter(changed).collect()
 }
 
-/// What this version knows of settings, and all of them if [`QueueSettings`] cannot hold all. The directory that has the queue's files
-/// must be known.
-fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>), String> {
+/// What this version knows of settings, whether they [state `max_dead`](QueueMeta::states_max_dead), and all of them if it cannot read
+/// all. The directory that has the queue's files must be known.
+fn read_settings(all: Map<String, Value>) -> Result<(QueueSettings, bool, Option<Newer>), String> {
     let read = |settings: &Map<String, Value>| {
         let mut whole = unstated().all_fields();
         whole.extend(settings.clone());
-        let read = QueueConfig::deserialize(Value::Object(whole));
+        let read = QueueSettings::deserialize(Value::Object(whole));
         read.map_err(|error| error.to_string())
             .and_then(|read| read.check().map(|()| read).map_err(|error| error.to_string()))
     };
     if let Ok(settings) = read(&all) {
-        let stating = states_max_dead(&all).then(|| Newer::stating_max_dead(&settings));
         // Version 0.1.0 wrote all defaults.
-        let newer = stating.filter(|stating| stating.all == all).or_else(|| Newer::of(&settings));
-        return Ok((settings, newer));
+        let states_max_dead = settings.max_dead == QueueSettings::EARLIER_MAX_DEAD
+            && declared(&settings, true) == all;
+        return Ok((settings, states_max_dead, None));
     }
     let (mut known, mut unknown) = (Map::new(), Vec::new());
     for (name, value) in &all {
@@ -266,7 +211,7 @@ fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>)
             unknown.push(name.clone());
         }
     }
-    Ok((read(&known)?, Some(Newer { all, unknown })))
+    Ok((read(&known)?, false, Some(Newer { all, unknown })))
 }
 
 /// As it is written: the same, with the version in each.
@@ -351,16 +296,15 @@ impl Record {
         let v = VERSION;
         match self.clone() {
             Self::Format(format) => Line::Format { v, format },
-            Self::Declare { id, name, settings, revision, at_ms, first_id } => {
-                let settings = declared(&settings.into());
+            Self::Declare { id, name, settings, revision, at_ms, first_id, states_max_dead } => {
+                let settings = declared(&settings, states_max_dead);
                 Line::Declare { v, id, name, settings, revision, at_ms, first_id }
             }
             Self::Delete { id, at_ms } => Line::Delete { v, id, at_ms },
             Self::Begin { format, next_id } => Line::Begin { v, format, next_id },
             Self::Queue(queue) => {
-                let QueueMeta { id, name, settings, revision, created_ms, changed_ms, first_id } =
-                    queue;
-                let settings = declared(&settings.into());
+                let settings = declared(&queue.settings, queue.states_max_dead);
+                let QueueMeta { id, name, revision, created_ms, changed_ms, first_id, .. } = queue;
                 let queue =
                     QueueLine { id, name, settings, revision, created_ms, changed_ms, first_id };
                 Line::Queue { v, queue }
@@ -395,17 +339,26 @@ impl Record {
         Ok(match line {
             Line::Format { format, .. } => Self::Format(format),
             Line::Declare { id, name, settings, revision, at_ms, first_id, .. } => {
-                let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
-                Self::Declare { id, name, settings, revision, at_ms, first_id }.with(newer)
+                let (settings, states_max_dead, newer) = read_settings(settings)?;
+                Self::Declare { id, name, settings, revision, at_ms, first_id, states_max_dead }
+                    .with(newer)
             }
             Line::Delete { id, at_ms, .. } => Self::Delete { id, at_ms },
             Line::Begin { format, next_id, .. } => Self::Begin { format, next_id },
             Line::Queue { queue, .. } => {
                 let QueueLine { id, name, settings, revision, created_ms, changed_ms, first_id } =
                     queue;
-                let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
-                let queue =
-                    QueueMeta { id, name, settings, revision, created_ms, changed_ms, first_id };
+                let (settings, states_max_dead, newer) = read_settings(settings)?;
+                let queue = QueueMeta {
+                    id,
+                    name,
+                    settings,
+                    revision,
+                    created_ms,
+                    changed_ms,
+                    first_id,
+                    states_max_dead,
+                };
                 Self::Queue(queue).with(newer)
             }
             Line::Admin { change, .. } => Self::Admin(change),
@@ -422,19 +375,6 @@ impl Record {
             }
             _ => 1,
         }
-    }
-
-    pub(crate) fn set_first_id(&mut self, id: Option<u64>) {
-        match self {
-            Self::Declare { first_id, .. } => *first_id = id,
-            Self::Newer(record, _) => record.set_first_id(id),
-            _ => {}
-        }
-    }
-
-    /// See [`Newer::stating_max_dead`].
-    pub(crate) fn stating_max_dead(&self, config: &QueueConfig) -> Self {
-        self.parts().0.clone().with(Some(Newer::stating_max_dead(config)))
     }
 
     /// The reverse of [`Record::with`].
@@ -459,17 +399,12 @@ impl Record {
 }
 
 /// Hexadecimal digits, so many, in lower case: one form only.
-fn hex<'de, D: Deserializer<'de>>(from: D, digits: usize) -> Result<u128, D::Error> {
+/// The error does not show the text, which may be the key.
+fn from_hex<'de, D: Deserializer<'de>, T: FromHex>(from: D) -> Result<T, D::Error> {
     let text = std::borrow::Cow::<'de, str>::deserialize(from)?;
-    parse_hex(&text, digits).ok_or_else(|| {
-        de::Error::custom(format_args!("{digits} hexadecimal digits are expected, not {text:?}"))
-    })
-}
-
-fn parse_hex(text: &str, digits: usize) -> Option<u128> {
-    let known = |digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f');
-    let right = text.len() == digits && text.bytes().all(known);
-    right.then(|| u128::from_str_radix(text, 16).ok()).flatten()
+    let expected = || format!("{} hexadecimal digits are expected", 2 * size_of::<T>());
+    let read = T::from_hex(&*text).ok().filter(|_| !text.contains(char::is_uppercase));
+    read.ok_or_else(|| de::Error::custom(expected()))
 }
 
 mod hex128 {
@@ -480,7 +415,7 @@ mod hex128 {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Id, D::Error> {
-        hex(from, 32).map(|id| Id(id.to_be_bytes()))
+        from_hex(from).map(Id)
     }
 }
 
@@ -492,11 +427,7 @@ mod secret {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<[u8; 16], D::Error> {
-        // Not `hex`, whose error shows what it was given.
-        let text = std::borrow::Cow::<'de, str>::deserialize(from)?;
-        let key =
-            parse_hex(&text, 32).ok_or_else(|| de::Error::custom("the key cannot be read"))?;
-        Ok(key.to_be_bytes())
+        from_hex(from)
     }
 }
 
@@ -522,7 +453,6 @@ mod queue_id {
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<QueueId, D::Error> {
-        let id = hex(from, 16)?;
-        u64::try_from(id).map(QueueId).map_err(de::Error::custom)
+        from_hex(from).map(|id| QueueId(u64::from_be_bytes(id)))
     }
 }

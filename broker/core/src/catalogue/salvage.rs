@@ -1,6 +1,6 @@
 //! A catalogue from the records that are left of it.
 
-use super::{Catalogue, Format, Id, QueueEntry, QueueMeta, Record};
+use super::{Catalogue, Format, Id, QueueMeta, Record};
 use crate::api::{QueueId, QueueSettings};
 use crate::name::QueueName;
 
@@ -11,11 +11,18 @@ impl Catalogue {
         let mut all =
             Self::new(Format { broker, shards, receipt_key, directories: vec![broker] }).ok()?;
         for record in records {
-            let (known, newer) = record.parts();
-            match known.clone() {
+            match record.parts().0.clone() {
                 Record::Format(format) | Record::Begin { format, .. } => all.format = format,
-                Record::Queue(meta) => all.force(QueueEntry::new(meta, newer).ok()?),
-                Record::Declare { id, name, settings, revision, at_ms: changed_ms, first_id } => {
+                Record::Queue(meta) => all.force(meta),
+                Record::Declare {
+                    id,
+                    name,
+                    settings,
+                    revision,
+                    at_ms: changed_ms,
+                    first_id,
+                    states_max_dead,
+                } => {
                     let meta = QueueMeta {
                         id,
                         name,
@@ -24,8 +31,9 @@ impl Catalogue {
                         created_ms: 0,
                         changed_ms,
                         first_id,
+                        states_max_dead,
                     };
-                    all.force(QueueEntry::new(meta, newer).ok()?);
+                    all.force(meta);
                 }
                 Record::Carried(change) => drop(all.apply(&Record::Admin(change))),
                 other => drop(all.apply(&other)),
@@ -48,12 +56,13 @@ impl Catalogue {
             created_ms: 0,
             changed_ms: 0,
             first_id: None,
+            states_max_dead: false,
         };
-        self.force(QueueEntry::new(meta, None).ok()?);
+        self.force(meta);
         Some(name)
     }
 
-    fn force(&mut self, queue: QueueEntry) {
+    fn force(&mut self, queue: QueueMeta) {
         let (id, name) = (queue.id, queue.name.clone());
         if let Some(replaced) = self.put(queue) {
             self.names.remove(&replaced.id);

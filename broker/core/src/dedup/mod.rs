@@ -249,21 +249,19 @@ impl DedupIndex {
         }
     }
 
-    /// The same for entries of any version, and the hash to store. `is_mixed` says that a node of an earlier version may read it.
+    /// The same for entries of any version.
     pub(crate) fn look_for(
         &self,
         queue: QueueId,
         key: Key<'_>,
         (message, content): (&crate::api::NewMessage, u64),
-        is_mixed: bool,
         now: u64,
-    ) -> (Look, u64) {
+    ) -> Look {
         let earlier = || self.digests.content_with_trace(message).unwrap_or(content);
-        let look = match self.look(queue, key, content, now) {
+        match self.look(queue, key, content, now) {
             Look::OtherContent(_) => self.look(queue, key, earlier(), now),
             look => look,
-        };
-        (look, if is_mixed { earlier() } else { content })
+        }
     }
 
     /// Claims a key that [`DedupIndex::look`] found new. It is to be given back with [`DedupIndex::release`], or to become an entry with

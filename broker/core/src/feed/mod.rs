@@ -6,11 +6,11 @@ mod kind;
 pub(crate) use backlog::BACKLOG_MAX;
 pub use kind::Kind;
 
-use crate::task::lock;
 use backlog::{Backlog, Next, Offered};
+use parking_lot::Mutex;
 use serde::Serialize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// The most listeners at once.
@@ -78,7 +78,7 @@ impl Feed {
     }
 
     pub(crate) fn listeners(&self) -> usize {
-        lock(&self.listeners).len()
+        self.listeners.lock().len()
     }
 
     /// Offers an event. `fields` is told whether the listener may see the whole broker.
@@ -93,14 +93,14 @@ impl Feed {
             return;
         }
         let mut texts: [Option<Arc<str>>; 2] = [None, None];
-        for listener in lock(&self.listeners).iter().filter(|of| of.filter.takes(kind, queue)) {
+        for listener in self.listeners.lock().iter().filter(|of| of.filter.takes(kind, queue)) {
             let sees_all = listener.filter.covered.is_empty();
             let render = || {
                 let event = Envelope { event: kind.name(), at_ms, queue, fields: fields(sees_all) };
                 serde_json::to_string(&event).unwrap_or_default().into()
             };
             let text = || Arc::clone(texts[usize::from(sees_all)].get_or_insert_with(render));
-            match lock(&listener.backlog).offer(kind.is_terminal(), text) {
+            match listener.backlog.lock().offer(kind.is_terminal(), text) {
                 Offered::Queued | Offered::Closed => {}
                 Offered::OneDropped => drop(self.dropped.fetch_add(1, Ordering::Relaxed)),
                 Offered::Overflowed => drop(self.overflows.fetch_add(1, Ordering::Relaxed)),
@@ -111,7 +111,7 @@ impl Feed {
 
     /// `None` if there are too many listeners.
     pub(crate) fn subscribe(self: &Arc<Self>, filter: Filter) -> Option<Subscription> {
-        let mut listeners = lock(&self.listeners);
+        let mut listeners = self.listeners.lock();
         if listeners.len() >= LISTENERS_MAX {
             return None;
         }
@@ -135,7 +135,7 @@ impl Subscription {
     pub(crate) async fn next(&self, now_ms: impl Fn() -> u64) -> Option<Vec<String>> {
         loop {
             let (taken, has_overflowed) = {
-                let mut backlog = lock(&self.listener.backlog);
+                let mut backlog = self.listener.backlog.lock();
                 let taken: Vec<_> = std::iter::from_fn(|| backlog.take()).take(TAKEN_MAX).collect();
                 (taken, backlog.has_overflowed())
             };
@@ -161,7 +161,7 @@ fn numbered(next: Next<Arc<str>>, now_ms: impl Fn() -> u64) -> String {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut listeners = lock(&self.feed.listeners);
+        let mut listeners = self.feed.listeners.lock();
         listeners.retain(|other| !Arc::ptr_eq(other, &self.listener));
         let wanted = listeners.iter().fold(0, |kinds, of| kinds | of.filter.kinds);
         self.feed.wanted.store(wanted, Ordering::Relaxed);

@@ -1,10 +1,10 @@
 //! What the logs that are written in the background share: those of audit entries, outcomes and quotas.
 
 use super::open::{NotWhole, open, open_whole};
-use crate::task::{lock, spawn};
+use crate::task::spawn;
+use parking_lot::Mutex;
 use plimsoll::error::OpenError;
 use plimsoll::{Log, Node, Offset, Record};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -57,7 +57,7 @@ impl Task {
 
     /// Tells the task to end, and gives it if it still runs after `max`.
     pub(crate) async fn stop(&self, max: Duration) -> Option<JoinHandle<()>> {
-        let (stop, mut task) = lock(&self.0).take()?;
+        let (stop, mut task) = self.0.lock().take()?;
         drop(stop);
         tokio::time::timeout(max, &mut task).await.is_err().then_some(task)
     }

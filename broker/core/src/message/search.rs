@@ -3,7 +3,7 @@
 use super::fields::Field;
 use super::needle::{Needle, means_header};
 use super::split;
-use crate::api::{Fit, Hit, JOB_HEADERS, NewMessage, Query, job_header, job_name};
+use crate::api::{Fit, FoundMessage, JOB_HEADERS, NewMessage, Search, job_header, job_name};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of an [`Excerpt`]. Half of them are the payload's in any case.
@@ -63,14 +63,14 @@ fn text_of(bytes: &[u8], max: usize) -> String {
 /// The conditions of a search about what a message holds.
 #[derive(Debug)]
 pub(crate) struct Matcher {
-    query: Query,
+    query: Search,
     text: Option<Needle>,
 }
 
 impl Matcher {
-    pub(crate) fn new(query: &Query) -> Self {
+    pub(crate) fn new(query: &Search) -> Self {
         let needle = if query.fit.is_some() { Needle::as_meant } else { Needle::exactly };
-        Self { query: query.clone(), text: query.base.text.as_deref().map(needle) }
+        Self { query: query.clone(), text: query.text.as_deref().map(needle) }
     }
 
     /// Whether a message that has the text so is asked for.
@@ -93,7 +93,7 @@ impl Matcher {
     }
 
     fn is_header(&self, name: &str, value: &str) -> bool {
-        match (&self.query.typed_header, &self.query.base.header) {
+        match (&self.query.typed_header, &self.query.header) {
             (Some(typed), _) => means_header(typed, name, value),
             (None, Some((wanted, with))) => {
                 wanted.eq_ignore_ascii_case(name) && with.as_ref().is_none_or(|with| with == value)
@@ -108,14 +108,15 @@ impl Matcher {
         fields: impl Iterator<Item = Field<'a>>,
         mut fit: Option<Fit>,
     ) -> Option<Fit> {
-        let Query { base, job, group, .. } = &self.query;
+        let search @ Search { job, group, .. } = &self.query;
         let mut is_member = group.is_none();
-        let (mut has_id, mut has_header) = (base.correlation_id.is_none(), base.header.is_none());
+        let (mut has_id, mut has_header) =
+            (search.correlation_id.is_none(), search.header.is_none());
         let mut jobs = [None; JOB_HEADERS.len()];
         for field in fields {
             match field {
                 Field::CorrelationId(id) => {
-                    has_id |= base.correlation_id.as_deref() == Some(id);
+                    has_id |= search.correlation_id.as_deref() == Some(id);
                     fit = fit.max(self.fit(id.as_bytes()));
                 }
                 Field::Header(name, value) => {
@@ -148,28 +149,38 @@ impl Matcher {
     }
 
     /// Adds what a message holds to its hit.
-    pub(crate) fn show_message(&self, hit: &mut Hit, message: &NewMessage, payload: &[u8]) {
-        hit.base.correlation_id.clone_from(&message.correlation_id);
+    pub(crate) fn show_message(
+        &self,
+        hit: &mut FoundMessage,
+        message: &NewMessage,
+        payload: &[u8],
+    ) {
+        hit.correlation_id.clone_from(&message.correlation_id);
         self.show(hit, &message.headers, Some(payload), "");
     }
 
     /// The same of an outcome.
-    pub(crate) fn show_outcome(&self, hit: &mut Hit, excerpt: Option<&Excerpt>, result: &str) {
-        hit.base.correlation_id = excerpt.and_then(|of| of.correlation_id.clone());
+    pub(crate) fn show_outcome(
+        &self,
+        hit: &mut FoundMessage,
+        excerpt: Option<&Excerpt>,
+        result: &str,
+    ) {
+        hit.correlation_id = excerpt.and_then(|of| of.correlation_id.clone());
         let headers = excerpt.map(|of| &*of.headers).unwrap_or_default();
         self.show(hit, headers, excerpt.map(|of| of.payload.as_bytes()), result);
     }
 
     fn show(
         &self,
-        hit: &mut Hit,
+        hit: &mut FoundMessage,
         headers: &[(String, String)],
         payload: Option<&[u8]>,
         result: &str,
     ) {
         hit.job = job_name(headers).map(str::to_owned);
-        hit.base.preview = payload.map(|payload| self.preview(payload));
-        let id = hit.base.correlation_id.as_deref().unwrap_or_default();
+        hit.preview = payload.map(|payload| self.preview(payload));
+        let id = hit.correlation_id.as_deref().unwrap_or_default();
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let mut best = self.fit(payload.unwrap_or_default());
         for (name, value) in [("correlation id", id), ("result", result)].into_iter().chain(headers)
@@ -195,7 +206,6 @@ impl Matcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Search;
 
     #[test]
     fn an_excerpt_is_bounded_and_leaves_out_what_does_not_fit() {
@@ -210,8 +220,7 @@ mod tests {
 
     #[test]
     fn a_preview_shows_the_text_between_whole_characters() {
-        let matcher =
-            Matcher::new(&Search { text: Some("4711".into()), ..Search::default() }.into());
+        let matcher = Matcher::new(&Search { text: Some("4711".into()), ..Search::default() });
         let preview = matcher.preview(format!("{0} 4711 {0}", "é".repeat(300)).as_bytes());
         assert_eq!(preview, format!("{} 4711 {}", "é".repeat(29), "é".repeat(68)));
         assert_eq!(matcher.preview(b"order 4711"), "order 4711");

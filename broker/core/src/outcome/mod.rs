@@ -24,10 +24,11 @@ use crate::name::QueueName;
 use crate::share::{Charge, MemoryAccount, Tenancy, Use};
 use crate::tree::CollectTree;
 use kept::Kept;
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll::{Log, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -215,7 +216,7 @@ impl Outcomes {
     }
 
     fn hold(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// It is called again and again, because entries also leave when their time is over.

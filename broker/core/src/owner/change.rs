@@ -3,7 +3,7 @@
 use super::Owner;
 use super::command::{Change, NOTHING, ReplyTo};
 use crate::api::{Deleted, QueueId};
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 
 impl Owner {
     pub(super) fn change(&mut self, change: Change) {
@@ -14,7 +14,7 @@ impl Owner {
     }
 
     /// A queue is declared, which is durable already.
-    fn declare(&mut self, meta: QueueEntry, answer: ReplyTo<()>) {
+    fn declare(&mut self, meta: QueueMeta, answer: ReplyTo<()>) {
         let Self { shard, publishes, deliveries, .. } = self;
         let id = meta.id;
         shard.declare(meta);

@@ -20,13 +20,14 @@ mod reload;
 mod route;
 mod shard;
 mod stop;
+mod tasks;
 mod tick;
 mod timetable;
 
 pub(crate) use backup::{lost, mend_events, pad_logs, salvage};
 pub(crate) use command::{
     BackupStep, Batch, Bookmark, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held,
-    Inbox, Movable, Pins, ReplyTo, Report, Saved, Select, ShardCommand, Step, Taken,
+    Inbox, Movable, Notes, Pins, ReplyTo, Report, Saved, Select, ShardCommand, Step, Taken,
     ThrottleCommand, Waiting, Which, Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
@@ -51,7 +52,7 @@ use reclaim::Reclaimer;
 use route::Done;
 use shard::{Mode, Pass, Shard, TICK};
 use std::pin::pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use timetable::Timetables;
 use tokio::sync::oneshot;
@@ -96,7 +97,7 @@ impl Owner {
         inbox: Inbox,
     ) -> Self {
         let (loader, store, contents) = Loader::new(loaded);
-        let stats = *inbox.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        let stats = *inbox.tally.lock();
         let least_bytes = contents.least_bytes;
         let mut shard = Shard::new(shared, layout, store, contents, stats);
         shard.measured(least_bytes);

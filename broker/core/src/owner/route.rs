@@ -1,12 +1,12 @@
 //! Hands each command, and all work that has ended, to its part.
 
 use super::command::{
-    Command, Credit, HandoffOutcome, Received, ReplyTo, ShardCommand, ThrottleCommand,
+    Command, Credit, HandoffOutcome, Notes, Received, ReplyTo, ShardCommand, ThrottleCommand,
 };
 use super::load::{self, Opened};
 use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
-use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive, Verb};
+use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive};
 use crate::bounds;
 use crate::state::Queue;
 use crate::state::balance::Cause;
@@ -97,7 +97,7 @@ impl Owner {
     }
 
     pub(super) fn perform(&mut self, command: Command) {
-        let Self { shard, observer, dead_letters, publishes, deliveries, .. } = self;
+        let Self { shard, dead_letters, publishes, deliveries, .. } = self;
         match command {
             Command::Publish(queue, messages, held, answer) => {
                 publishes.accept(shard, deliveries, queue, messages, held, answer)
@@ -105,34 +105,14 @@ impl Owner {
             Command::Receive(queue, ask, credit, declaration, answer) => {
                 self.receive(queue, ask, credit, declaration, answer)
             }
-            Command::Settle(queue, verb, receipts, error, answer) => {
-                let next = deliveries.settle(shard, queue, verb, &receipts, error, answer);
+            Command::Settle(queue, verb, receipts, Notes { error, trace, result }, answer) => {
+                let next = shard.with_notes(result, trace, |shard| {
+                    deliveries.settle(shard, queue, verb, &receipts, error, answer)
+                });
                 publishes.follow_up(shard, deliveries, next);
-            }
-            Command::Fail(queue, verb, receipts, error, trace, answer) => {
-                shard.set_trace(Some(trace));
-                let next = deliveries.settle(shard, queue, verb, &receipts, error, answer);
-                shard.set_trace(None);
-                publishes.follow_up(shard, deliveries, next);
-            }
-            Command::Progress(queue, reports, answer) => {
-                let results = deliver::note_progress(shard, queue, reports);
-                shard.answer_when_durable(answer, results.ok_or_else(|| shard.no_queue(queue)));
-            }
-            Command::Running(queue, messages, answer) => {
-                drop(answer.send(deliver::show_running(shard, queue, &messages)));
             }
             Command::Search(queue, from, state, answer) => {
                 drop(answer.send(observe::window(shard, queue, from, state)))
-            }
-            Command::CloseIfEmpty(queue, ignored, closing, answer) => {
-                drop(answer.send(publishes.close_if_empty(shard, queue, ignored, closing)));
-            }
-            Command::KnowsKeys(queue, publisher, keys, answer) => {
-                let _ = answer.send(Ok(publish::knows_keys(shard, queue, publisher, &keys)));
-            }
-            Command::Peek(queue, max, answer) => {
-                observe::peek(shard, deliveries, queue, max, answer)
             }
             Command::Dead(queue, after, max, answer) => {
                 dead::list(shard, queue, after, max, answer)
@@ -143,9 +123,6 @@ impl Owner {
             Command::Redrive(queue, ids, answer) => {
                 dead::redrive(shard, publishes, deliveries, queue, ids, answer)
             }
-            Command::Reconcile(queue, action, answer) => {
-                reclaim::reconcile(shard, deliveries, queue, action, answer)
-            }
             Command::Purge(queue, dead, answer) => deliveries.purge(shard, queue, dead, answer),
             Command::PurgeDead(queue, ids, answer) => {
                 dead::purge_dead(shard, queue, ids.as_deref(), Cause::Purged, answer)
@@ -153,59 +130,19 @@ impl Owner {
             Command::RemoveMoved(queue, ids, answer) => {
                 dead::purge_dead(shard, queue, Some(&ids), Cause::Moved, answer)
             }
-            Command::AckWithResult(queue, receipt, result, answer) => {
-                shard.set_result(Some(result));
-                let next = deliveries.settle(shard, queue, Verb::Ack, &[receipt], None, answer);
-                shard.set_result(None);
-                publishes.follow_up(shard, deliveries, next);
-            }
-            Command::WhenDurable(_, answer) => shard.answer_when_durable(answer, Ok(())),
-            Command::Survey(answer) => observer.begin_survey(shard, publishes, deliveries, answer),
-            Command::NeededBytes(answer) => {
-                // The state lacks the backlog of a queue whose logs are not open.
-                let is_known = shard.queues.values().all(|queue| queue.unreadable.is_none());
-                drop(answer.send(Ok(if is_known { shard.state.needed_bytes() } else { u64::MAX })));
-            }
             Command::One(queue, seq, deed) => {
                 dead::seek(shard, publishes, deliveries, queue, seq, deed)
-            }
-            Command::TakeBack(queue, credit, numbers, answer) => {
-                let next = deliveries.take_back(shard, queue, &credit, &numbers);
-                publishes.follow_up(shard, deliveries, next);
-                shard.answer_when_durable(answer, Ok(()));
-            }
-            Command::UndoOthers(queue, consumer, receipts, answer) => {
-                let next = deliveries.undo_others(shard, queue, &consumer, &receipts);
-                shard.answer_when_durable(answer, Ok(()));
-                publishes.follow_up(shard, deliveries, next);
-            }
-            Command::Undo(leased, answer) => {
-                let next = deliveries.undo(shard, leased);
-                shard.answer_when_durable(answer, Ok(()));
-                publishes.follow_up(shard, deliveries, next);
-            }
-            Command::Pause(queue, paused, answer) => {
-                let next = deliver::pause(shard, queue, paused, answer);
-                publishes.follow_up(shard, deliveries, next);
             }
             Command::Transfer(queue, step) => {
                 if let Some(publish) = dead_letters.transfer(shard, deliveries, queue, step) {
                     self.command(publish);
                 }
             }
-            Command::Overdue(answer) => drop(answer.send(Ok(dead_letters.overdue_arrivals(shard)))),
             Command::Throttle(queue, command) => self.throttle(queue, command),
+            Command::Task(task) => (task.run)(Ok(self)),
             Command::Shard(command) => self.shared_throttles(command),
             Command::Schedule(queue, command) => self.timetables.command(shard, queue, command),
             Command::Backup(queue, step) => backup::step(shard, deliveries, queue, step),
-            Command::Show(queue, answer) => observe::show(shard, deliveries, queue, answer),
-            Command::Explain(queue, answer) => {
-                observe::explain(shard, publishes, deliveries, queue, answer)
-            }
-            Command::Consumers(queue, answer) => deliveries.consumers(shard, queue, answer),
-            Command::Workers(queues, answer) => {
-                drop(answer.send(Ok(deliveries.workers(shard, &queues))))
-            }
         }
     }
 
@@ -248,18 +185,6 @@ impl Owner {
                 let active = shard.shared.grantor.ledger().of_queue(queue);
                 shard.answer_when_durable(answer, declared.map(|()| active));
                 publishes.dispatch(shard, deliveries, queue);
-            }
-            ThrottleCommand::Nack(receipts, scope, time, answer) => {
-                let next = deliveries.nack_and_hold(shard, queue, &receipts, scope, time, answer);
-                publishes.follow_up(shard, deliveries, next);
-            }
-            ThrottleCommand::Postpone(nack, time, answer) => {
-                let next = deliveries.postpone(shard, queue, &nack.0, (nack.1, time), answer);
-                publishes.follow_up(shard, deliveries, next);
-            }
-            ThrottleCommand::NoteHold(error, time, answer) => {
-                deliveries.note_hold(shard, queue, error, time);
-                let _ = answer.send(Ok(()));
             }
             ThrottleCommand::View(answer) => {
                 drop(answer.send(Ok(deliveries.throttles_view(shard, queue))))

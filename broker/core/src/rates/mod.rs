@@ -26,12 +26,12 @@ pub use tenants::{Tenant, Tenants};
 use crate::api::{AttentionItem, Fault, PublishAnswer, RateLimit, Rates};
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
-use crate::task::lock;
 use ledger::Ledger;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -78,7 +78,7 @@ impl Limiter {
 
     /// The time is read under the lock, so that the ledger never sees it go back.
     fn ledger(&self) -> (MutexGuard<'_, Ledger>, u64) {
-        let ledger = lock(&self.ledger);
+        let ledger = self.ledger.lock();
         (ledger, self.start.0 + self.time.boot_us().saturating_sub(self.start.1))
     }
 
@@ -88,17 +88,17 @@ impl Limiter {
 
     /// A change copies them only while somebody holds this.
     pub(crate) fn rates(&self) -> Arc<Rates> {
-        Arc::clone(&lock(&self.whole).0)
+        Arc::clone(&self.whole.lock().0)
     }
 
     /// Sets a [part](Rates::part) of the rates. It must be checked.
     pub(crate) fn set(&self, tenants: Option<&[&str]>, rates: Rates) {
-        let mut whole = lock(&self.whole);
+        let mut whole = self.whole.lock();
         let (share, differs) = (rates.share(whole.1), whole.0.part(tenants) != rates);
         self.ledger().0.change_part(tenants, share);
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
         if differs {
-            let mut changed = lock(&self.changed);
+            let mut changed = self.changed.lock();
             let contradictions = rates.contradictions();
             contradictions.iter().for_each(|sentence| tracing::warn!("{sentence}"));
             let items = contradictions.into_iter();
@@ -110,12 +110,12 @@ impl Limiter {
 
     /// Rises with each change of the rates.
     pub(crate) fn revision(&self) -> u64 {
-        lock(&self.changed).0
+        self.changed.lock().0
     }
 
     /// This node is one of so many that are alive, and of so many in all. That matters only until there are tallies.
     pub(crate) fn share_among(&self, alive: u64, all: u64) {
-        let mut whole = lock(&self.whole);
+        let mut whole = self.whole.lock();
         let (mut ledger, _) = self.ledger();
         if !ledger.has_tallies() && std::mem::replace(&mut whole.1, (alive, all)) != (alive, all) {
             ledger.change(whole.0.share(whole.1));
@@ -124,7 +124,7 @@ impl Limiter {
 
     /// All nodes of the cluster read tallies, so this one has the whole rates from now on.
     pub(crate) fn begin_tallies(&self) {
-        let mut whole = lock(&self.whole);
+        let mut whole = self.whole.lock();
         let (mut ledger, _) = self.ledger();
         whole.1 = (1, 1);
         ledger.change(Rates::clone(&whole.0));
@@ -165,7 +165,7 @@ impl Limiter {
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
         let (ledger, now) = self.ledger();
-        [ledger.attention(now, self.time.wall_ms()), lock(&self.changed).1.clone()].concat()
+        [ledger.attention(now, self.time.wall_ms()), self.changed.lock().1.clone()].concat()
     }
 }
 
@@ -258,7 +258,7 @@ impl Payer {
         let (mut ledger, now) = self.limiter.ledger();
         let taken = ledger.take(now, &self.who, surface, wanted)?;
         let time = ledger.rates.demote_for;
-        lock(&self.seen).left = (surface == Surface::Publish).then(|| self.left(&mut ledger, now));
+        self.seen.lock().left = (surface == Surface::Publish).then(|| self.left(&mut ledger, now));
         if taken.is_urgent {
             self.limiter.urgent.send_replace(ledger.changes.version);
         }
@@ -270,7 +270,7 @@ impl Payer {
             self.limiter.audit.note(Action::Demote, None, &detail);
         }
         if let Some(Fault::RateLimited(last)) = taken.refused.last() {
-            let refused = &mut lock(&self.seen).refused;
+            let refused = &mut self.seen.lock().refused;
             if refused.is_none_or(|(_, hint)| hint < last.retry_after) {
                 *refused = Some((last.by, last.retry_after));
             }
@@ -314,18 +314,18 @@ impl Payer {
         }
         if back != Usage::default() {
             self.limiter.ledger().0.settle(&self.who, taken, back);
-            lock(&self.seen).left = None;
+            self.seen.lock().left = None;
         }
     }
 
     /// Something else has refused the request first, so the limits of this payer are not the reason.
     pub(crate) fn forget_refusal(&self) {
-        lock(&self.seen).refused = None;
+        self.seen.lock().refused = None;
     }
 
     /// For the end of a request.
     pub(crate) fn budget(&self) -> Budget {
-        let Seen { refused, left, .. } = std::mem::take(&mut *lock(&self.seen));
+        let Seen { refused, left, .. } = std::mem::take(&mut *self.seen.lock());
         let left = left.unwrap_or_else(|| {
             let (mut ledger, now) = self.limiter.ledger();
             self.left(&mut ledger, now)

@@ -11,10 +11,10 @@ pub(crate) use class::{Class, growth, reduced};
 use crate::api::Fault;
 use crate::boot::Time;
 use crate::share::{Disks, Growth, JobRoom};
-use crate::task::lock;
+use parking_lot::Mutex;
 use plimsoll::{Level, Node};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The reserve shrinks only after so long, so that a backlog which comes and goes does not make and delete files all the time.
@@ -55,7 +55,7 @@ struct State {
 impl Disks for Account {
     fn job_room(&self) -> JobRoom {
         let own = JobRoom::on(&self.node).unwrap_or(JobRoom::NONE);
-        lock(&self.state).peers.and_then(|peers| peers.job_room).map_or(own, |room| room.least(own))
+        self.state.lock().peers.and_then(|peers| peers.job_room).map_or(own, |room| room.least(own))
     }
 }
 
@@ -74,7 +74,7 @@ impl Account {
     }
 
     pub(crate) fn balance(&self) -> Balance {
-        self.balance_of(&lock(&self.state))
+        self.balance_of(&self.state.lock())
     }
 
     fn balance_of(&self, state: &State) -> Balance {
@@ -87,11 +87,11 @@ impl Account {
     }
 
     pub(crate) fn claims(&self) -> BTreeMap<u8, Claim> {
-        lock(&self.state).claims.clone()
+        self.state.lock().claims.clone()
     }
 
     pub(crate) fn is_peer_low(&self) -> bool {
-        lock(&self.state).peers.is_some_and(|of| of.is_low)
+        self.state.lock().peers.is_some_and(|of| of.is_low)
     }
 
     /// Whether this node's disk is at level soft or worse.
@@ -102,7 +102,7 @@ impl Account {
     /// The same of another node, while no disk is full. That node's files end at other offsets than this one's, so a leader
     /// frees what it can, even where that frees no file of its own.
     pub(crate) fn is_peer_short(&self) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.peers.is_some_and(|peers| peers.is_short) && !self.is_any_full(&state)
     }
 
@@ -112,13 +112,13 @@ impl Account {
 
     /// The other nodes tell their room only once a second.
     pub(crate) fn take_job_room(&self, bytes: u64) {
-        if let Some(Shares { job_room: Some(room), .. }) = &mut lock(&self.state).peers {
+        if let Some(Shares { job_room: Some(room), .. }) = &mut self.state.lock().peers {
             room.take(bytes);
         }
     }
 
     pub(crate) fn set_peers(&self, own: Shares, peers: Option<Shares>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.peers, state.for_parts) = (
             peers,
             peers.map_or(own, |of| of.least(own)).for_parts(self.node.pressure().memory.limit),
@@ -127,7 +127,7 @@ impl Account {
 
     /// Whether every node can pay for copies of `all` bytes of large messages. If so, the `first` are counted.
     pub(crate) fn admit_parts(&self, first: u64, all: u64, room: u64) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_paid = self.balance_of(&state).allows(Class::Copy, all, room)
             && (!self.is_replicated || all <= state.for_parts);
         if is_paid {
@@ -138,13 +138,13 @@ impl Account {
 
     /// Refuses a write that the reserve of a full follower cannot pay for. If this disk is full too, its own balance decides.
     pub(crate) fn admit_for_follower(&self, class: Class, bytes: u64) -> Result<(), Fault> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let has_room = !self.balance_of(&state).is_disk_full();
         state.peers.as_mut().filter(|_| has_room).map_or(Ok(()), |of| of.take(class, bytes))
     }
 
     pub(crate) fn set_catalogue(&self, records: usize) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.catalogue = records as u64 * DELETION_BYTES;
         let before = state.catalogue_before.unwrap_or(state.catalogue);
         state.catalogue_before = self.is_any_full(&state).then_some(before);
@@ -156,13 +156,13 @@ impl Account {
 
     /// Refuses settings that let the state grow by more than the reserve can pay for. With room, the reserve follows them.
     pub(crate) fn admit_growth(&self, bytes: u64) -> Result<(), Fault> {
-        let is_unpaid = bytes > 0 && self.is_any_full(&lock(&self.state));
+        let is_unpaid = bytes > 0 && self.is_any_full(&self.state.lock());
         if is_unpaid { self.admit_record(Class::NewWork, bytes, 0) } else { Ok(()) }
     }
 
     /// Refuses a write to the catalogue that the reserve cannot pay for.
     pub(crate) fn admit_record(&self, class: Class, bytes: u64, room: u64) -> Result<(), Fault> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let balance = self.balance_of(&state);
         let most = state.catalogue_before.unwrap_or(0) + OWN_RECORDS * DELETION_BYTES;
         let is_own = self.is_replicated && bytes <= SMALL_RECORD && state.catalogue < most;
@@ -178,7 +178,7 @@ impl Account {
 
     /// Replaces a shard's claim, and lets the reserve follow.
     pub(crate) fn set_claim(&self, shard: u8, claim: Claim) -> Balance {
-        let (mut state, now) = (lock(&self.state), self.time.elapsed());
+        let (mut state, now) = (self.state.lock(), self.time.elapsed());
         if state.claims.len() < self.shards {
             // Loading a shard may have returned files to the reserve.
             state.target.0 = state.target.0.max(self.node.reserve(0).target);

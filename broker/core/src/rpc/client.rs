@@ -1,15 +1,16 @@
 //! The calling end.
 
 use super::frame::{self, CHUNK, Frame, Kind, Packet, Silence};
-use super::{Io, Lane, Network, Peer, lock};
+use super::{Io, Lane, Network, Peer};
 use crate::task::{Boxed, boxed, guarded_bytes, spawn};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use tokio::io::AsyncWrite;
 use tokio::sync::{Notify, mpsc};
@@ -91,7 +92,7 @@ impl Client {
 
     async fn connection(&self, peer: &Peer, lane: Lane) -> Result<Arc<Connection>, Failed> {
         let connecting = {
-            let mut all = lock(&self.connections);
+            let mut all = self.connections.lock();
             let known = all.get(&(peer.node, lane)).filter(|(of, _)| of == peer);
             match known.map(|(_, connecting)| (connecting, connecting.peek())) {
                 Some((_, Some(Ok(open)))) if open.link.is_healthy() => return Ok(Arc::clone(open)),
@@ -113,11 +114,6 @@ impl Client {
         connecting.await
     }
 
-    /// Opens a connection ahead of its first call.
-    pub(crate) async fn connect(&self, peer: &Peer, lane: Lane) -> Result<(), Failed> {
-        self.connection(peer, lane).await.map(drop)
-    }
-
     /// Begins a call. If this future is dropped, nothing was sent.
     pub(crate) async fn begin(
         &self,
@@ -127,7 +123,7 @@ impl Client {
     ) -> Result<Call, Failed> {
         let lane = if packet.has_large_part() { Lane::Large } else { lane };
         let connection = self.connection(peer, lane).await?;
-        let mut state = lock(&connection.link.state);
+        let mut state = connection.link.state.lock();
         state.last_id += 1;
         let id = state.last_id;
         state.unsent.insert(id, packet);
@@ -153,7 +149,7 @@ impl Client {
 
     /// Each connection ends with its last call.
     pub(crate) fn close(&self) {
-        lock(&self.connections).clear();
+        self.connections.lock().clear();
     }
 }
 
@@ -185,11 +181,11 @@ impl Drop for Assembled {
 
 impl Link {
     fn is_healthy(&self) -> bool {
-        !self.silence.is_suspect() && lock(&self.state).closed.is_none()
+        !self.silence.is_suspect() && self.state.lock().closed.is_none()
     }
 
     fn signal(&self, kind: Kind, id: u64) {
-        lock(&self.state).signals.push((kind, id));
+        self.state.lock().signals.push((kind, id));
         self.has_output.notify_one();
     }
 
@@ -203,7 +199,7 @@ impl Link {
             Err(why) = self.write(to) => why,
             why = self.silence.watch(|| self.signal(Kind::Ping, 0)) => why,
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         // TLS has a long text for this, with a link for programmers.
         let is_closed = why.kind() == io::ErrorKind::UnexpectedEof;
         state.closed =
@@ -223,7 +219,7 @@ impl Link {
                 *payload = whole;
             }
         }
-        if let Some((frames, waker)) = lock(&self.state).inboxes.get_mut(&frame.id) {
+        if let Some((frames, waker)) = self.state.lock().inboxes.get_mut(&frame.id) {
             frames.push_back(frame);
             waker.take().into_iter().for_each(Waker::wake);
         } else {
@@ -240,7 +236,7 @@ impl Link {
     async fn write(&self, mut to: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
         let (mut frames, mut buffer) = (Vec::new(), Vec::new());
         loop {
-            lock(&self.state).take_output(&mut frames);
+            self.state.lock().take_output(&mut frames);
             if frames.is_empty() {
                 self.has_output.notified().await;
                 continue;
@@ -280,7 +276,7 @@ impl Call {
             link.signal(Kind::More, id);
         }
         let frame = poll_fn(|context| {
-            let state = &mut *lock(&link.state);
+            let state = &mut *link.state.lock();
             let (frames, waker) = state.inboxes.entry(id).or_default();
             match (frames.pop_front(), state.closed.clone()) {
                 (Some(frame), _) => Poll::Ready(Ok(frame)),
@@ -306,14 +302,14 @@ impl Call {
 
     /// Gives up waiting, and says whether the call may have been done.
     pub(crate) fn abandon(self, why: &str) -> Failed {
-        lock(&self.connection.link.state).fail(self.id, why.to_owned())
+        self.connection.link.state.lock().fail(self.id, why.to_owned())
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
         let link = &self.connection.link;
-        let mut state = lock(&link.state);
+        let mut state = link.state.lock();
         let (unread, _) = state.inboxes.remove(&self.id).unwrap_or_default();
         let is_running = !self.has_ended && state.unsent.remove(&self.id).is_none();
         drop(state);

@@ -12,7 +12,6 @@ pub(crate) use frame::{PACKET_MAX, Packet, parse_frames};
 pub(crate) use method::{Method, methods};
 pub(crate) use server::{Guard, Responder, serve};
 
-use crate::task::lock;
 use futures_util::future::BoxFuture;
 use std::fmt::Debug;
 use std::io;

@@ -1,11 +1,12 @@
 //! The answering end.
 
 use super::frame::{self, CHUNK, Frame, Kind, LARGE, Packet, Silence};
-use super::{Handler, Io, lock};
+use super::{Handler, Io};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::AsyncWrite;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -126,11 +127,11 @@ pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
                 has_ended: false,
             };
             let task = tokio::spawn(Arc::clone(&handler).handle(packet, responder)).abort_handle();
-            lock(&calls).insert(id, Running { task, window });
+            calls.lock().insert(id, Running { task, window });
         }
-        Kind::Cancel => drop(lock(&calls).remove(&id)),
-        Kind::Dropped => drop(lock(&lent).extract_if(.., |(of, _)| *of == id).next()),
-        Kind::More => lock(&calls).get(&id).into_iter().for_each(|of| of.window.add_permits(1)),
+        Kind::Cancel => drop(calls.lock().remove(&id)),
+        Kind::Dropped => drop(lent.lock().extract_if(.., |(of, _)| *of == id).next()),
+        Kind::More => calls.lock().get(&id).into_iter().for_each(|of| of.window.add_permits(1)),
         _ => {}
     };
     let why = tokio::select! {
@@ -198,7 +199,7 @@ impl LargeReplies {
         let id = output.0.id;
         if let Some(payload) = large_payload(&mut output) {
             let from = std::mem::take(&mut self.sent);
-            if !lock(calls).contains_key(&id) {
+            if !calls.lock().contains_key(&id) {
                 // The caller drops the pieces that it has.
                 return Frame::empty(Kind::Aborted, id).encode(buffer);
             } else if from < payload.len() {
@@ -208,14 +209,14 @@ impl LargeReplies {
                 piece.encode(buffer);
                 return self.waiting.push_front(output);
             }
-            lock(lent).push((id, std::mem::take(payload)));
+            lent.lock().push((id, std::mem::take(payload)));
         }
         encode(output, calls, buffer);
     }
 }
 
 fn encode((mut frame, guard): Output, calls: &Calls, buffer: &mut Vec<u8>) {
-    let is_wanted = frame.id == 0 || lock(calls).contains_key(&frame.id);
+    let is_wanted = frame.id == 0 || calls.lock().contains_key(&frame.id);
     if !is_wanted {
         return;
     }
@@ -225,7 +226,7 @@ fn encode((mut frame, guard): Output, calls: &Calls, buffer: &mut Vec<u8>) {
     match frame.kind {
         Kind::Ping => frame.id = 0,
         Kind::Item => {}
-        _ => drop(lock(calls).remove(&frame.id)),
+        _ => drop(calls.lock().remove(&frame.id)),
     }
     frame.encode(buffer);
 }

@@ -4,8 +4,8 @@ use super::frame::{Frame, Kind};
 use super::*;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use proptest::prelude::*;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -28,7 +28,7 @@ impl Network for Arc<Node> {
         self.connections.fetch_add(1, SeqCst);
         let (near, far) = tokio::io::duplex(4_096);
         match self.hangs.load(SeqCst) {
-            true => lock(&self.unread).push(far),
+            true => self.unread.lock().push(far),
             false => drop(tokio::spawn(serve(Box::new(far), Arc::clone(self) as _))),
         }
         async move { Ok(Box::new(near) as Box<dyn Io>) }.boxed()

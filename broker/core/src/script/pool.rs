@@ -3,9 +3,8 @@
 use super::protocol::Answer;
 use super::runner::Runner;
 use crate::api::{Fault, NewMessage};
-use crate::task::lock;
+use parking_lot::Mutex;
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -107,7 +106,7 @@ impl Pool {
     ) -> Result<(), Stop> {
         let command = self.command.ok_or_else(|| Stop::Unusable(NOT_BUILT.to_owned()))?;
         let _turn = self.turns.acquire().await;
-        let (first, mut idle) = (answers.len(), lock(&self.idle).pop());
+        let (first, mut idle) = (answers.len(), self.idle.lock().pop());
         // A crash gets a second try in a new process. Somebody may have killed the runner, or a virtual machine may have counted
         // a pause as processor time.
         let mut crashed_at = None;
@@ -115,7 +114,7 @@ impl Pool {
             let mut runner = idle.take().map_or_else(|| start(command), Ok)?;
             let asked = runner.ask(source, &messages[answers.len() - first..], answers);
             if let Ok(Ok(loaded)) = tokio::time::timeout(TURN_MAX, asked).await {
-                lock(&self.idle).push(runner);
+                self.idle.lock().push(runner);
                 return loaded.map_err(Stop::Unusable);
             }
             let why = runner.end().await;

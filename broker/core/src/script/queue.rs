@@ -2,7 +2,8 @@
 
 use super::Pool;
 use crate::api::{Attributes, Fault, NewMessage};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A publish is refused if its scripts have not run by then.
@@ -77,7 +78,7 @@ impl QueueScript {
     }
 
     fn recent(&self, now_ms: u64) -> MutexGuard<'_, Option<Failing>> {
-        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.failing.lock();
         failing.take_if(|of| now_ms.abs_diff(of.last_ms) > SHOWN_MS);
         failing
     }

@@ -99,7 +99,7 @@ impl Caller {
         let actor = self.actor();
         let limits = if persist {
             actor.does(broker.keep_limits(patch)).await?
-        } else if broker.shares_live_changes().await {
+        } else if broker.cluster().is_some() {
             actor.does(broker.change_on_all_nodes(Section::Limits, patch)).await?;
             broker.limits()
         } else {
@@ -143,7 +143,7 @@ impl Caller {
         let (broker, actor) = (self.broker(), self.actor());
         if persist {
             actor.does(broker.keep(Section::Rates, patch.clone())).await?;
-        } else if broker.shares_live_changes().await {
+        } else if broker.cluster().is_some() {
             actor.does(broker.change_on_all_nodes(Section::Rates, patch.clone())).await?;
         } else {
             actor.does_blocking(|| broker.change_own_rates(&patch))?;

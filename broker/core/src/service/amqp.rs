@@ -137,13 +137,13 @@ impl Service {
     /// Counts publishes that are lost although their client may not know.
     pub fn note_lost(&self, messages: u64) {
         if messages > 0 {
-            let mut lost = super::lock(&self.lost);
+            let mut lost = self.lost.lock();
             *lost = Lost { count: lost.count + messages, last_ms: self.wall_ms() };
         }
     }
 
     pub(super) fn loss_attention(&self) -> Option<AttentionItem> {
-        let Lost { count, last_ms } = *super::lock(&self.lost);
+        let Lost { count, last_ms } = *self.lost.lock();
         (count > 0 && self.wall_ms() < last_ms + LOSS_SHOWN_MS).then(|| {
             let detail = format!(
                 "publishes over AMQP were not stored, and their clients may not know: {count} since the start; the log says more"

@@ -7,7 +7,7 @@ pub(super) use nodes::serve;
 
 use super::caller::Local;
 use super::{Caller, Error, IfMatch, Operation};
-use crate::api::{Fault, Feature};
+use crate::api::Fault;
 use crate::backup::{self, Failed, Hash, Record};
 use crate::broker::backup::failed;
 use crate::broker::{RestoreNeeds, RestorePart, restore};
@@ -68,17 +68,9 @@ fn unavailable(failed: Failed) -> Error {
 /// All of these need the right `admin`, and fail as the [broker](crate::broker::Broker) does. `docs/reference/http/backup.md` has the
 /// order of a restore's steps.
 impl Caller {
-    async fn check_backup(&self) -> Result<(), Error> {
-        self.check_serving(Operation::Administer).await?;
-        if !self.broker().has(Feature::Backups).await {
-            return Err(Error::invalid("backups and restores need all nodes upgraded"));
-        }
-        Ok(())
-    }
-
     /// Begins a backup of the queues whose names have this prefix. One runs at a time.
     pub async fn backup(&self, prefix: &str, skips_damaged: bool) -> Result<Backup, Error> {
-        self.check_backup().await?;
+        self.check_serving(Operation::Administer).await?;
         let begin =
             async { Collector::begin(self, prefix, skips_damaged).await.map_err(unavailable) };
         let (collector, opening) = self.until_ended(boxed(begin)).await?;
@@ -97,7 +89,7 @@ impl Caller {
         part: RestorePart,
         needs: RestoreNeeds,
     ) -> Result<bool, Error> {
-        self.check_backup().await?;
+        self.check_serving(Operation::Administer).await?;
         let first = backup::split(&part.records).map_err(Error::invalid)?;
         if let Some(Record::Admin(admin)) = first.and_then(|frame| frame.record) {
             self.announce_prefixes(admin.tokens.into_iter().map(|of| of.grant.prefix).collect())
@@ -108,7 +100,7 @@ impl Caller {
 
     /// Stores records of one queue. Its own record declares it, in `shard` if one is named. It is safe to repeat.
     pub async fn restore(&self, part: RestorePart, shard: Option<u8>) -> Result<(), Error> {
-        self.check_backup().await?;
+        self.check_serving(Operation::Administer).await?;
         let first = backup::split(&part.records).map_err(Error::invalid)?;
         let name = match first.and_then(|frame| frame.record) {
             Some(Record::Queue(queue)) => {
@@ -125,7 +117,7 @@ impl Caller {
 
     /// Lets the queues of a restore be served. Says whether the broker has the tokens, limits and rates among these records.
     pub async fn finish_restore(&self, part: RestorePart) -> Result<bool, Error> {
-        self.check_backup().await?;
+        self.check_serving(Operation::Administer).await?;
         let admin =
             restore::records(&part.records)?.into_iter().find_map(|(record, _)| match record {
                 Record::Admin(admin) => Some(admin),
@@ -139,7 +131,7 @@ impl Caller {
 
     /// Deletes the queues with this prefix that a restore has left unfinished, and says how many.
     pub async fn abort_restore(&self, prefix: &str) -> Result<u64, Error> {
-        self.check_backup().await?;
+        self.check_serving(Operation::Administer).await?;
         let mut queues = self.broker().unrestored().await?;
         queues.retain(|(name, _)| name.as_str().starts_with(prefix));
         for (name, revision) in &queues {

@@ -3,8 +3,8 @@
 use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
 use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
-use crate::api::{Exemptions, Explained, Fault, FaultKind, Feature, QueueSummary, Seq};
-use crate::broker::{Actor, Broker, Route};
+use crate::api::{Exemptions, Explained, Fault, FaultKind, QueueSummary, Seq};
+use crate::broker::{Actor, Broker};
 use crate::json;
 use crate::name::QueueName;
 use crate::share::Use;
@@ -115,17 +115,6 @@ impl Caller {
     #[doc(hidden)]
     pub fn sharer(&self) -> &crate::share::Tenant {
         &self.principal.sharer
-    }
-
-    /// False while a node without the feature may lead the queue.
-    #[doc(hidden)]
-    pub async fn leader_has(&self, queue: &QueueName, feature: Feature) -> bool {
-        let Some(cluster) = self.broker().cluster() else { return true };
-        match self.route_now(super::forward::Target::Queue(queue)) {
-            Some(Route::Here) => true,
-            Some(Route::There(leader)) => feature.is_in(cluster.format_of(leader.node).await),
-            None => cluster.has(feature).await,
-        }
     }
 
     /// Whose rate and quotas it uses. None without a token.

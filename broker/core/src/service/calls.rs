@@ -1,8 +1,8 @@
 //! The operations on one queue or throttle that take and return plain data.
 //!
-//! Each line of the table becomes a method of [`Caller`] that checks and forwards, and a method of the RPC. The method of the same
-//! name of [`Local`](super::caller::Local) does the work. Nodes of two versions call each other, so name and arguments of a line stay.
-//! `as` gives the name in the RPC, where that differs.
+//! Each line of the table becomes a method of [`Caller`] that checks and forwards, and a method of the RPC. On the leader, the method of
+//! the same name of [`Local`](super::caller::Local) does the work, or the method of [`Broker`](crate::broker::Broker) behind `=>`. Nodes
+//! of two versions call each other, so the arguments of a line stay, and so does its name in the RPC. `as` gives that where it differs.
 
 use super::forward::{Effect, LACKS_OPERATION, Target};
 use super::serve::unless_deposed;
@@ -10,15 +10,16 @@ use super::tries::Tries;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, Balance, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
-    DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, Ignored, MessageView,
-    Moved, PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, Reconcile, RunNow, Running,
-    ScheduleDefinition, ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView,
-    Trace, Verb,
+    DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, Ignored, MessageView,
+    Moved, PAYLOAD_CEILING, Paused, Purged, QueueSettings, Reconcile, RunNow, Running,
+    ScheduleDefinition, ScheduleSelection, ScheduleView, Search, Seq, Settle, Settled, Settlement,
+    StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::{ConsumerName, QueueName};
 use crate::rpc::Packet;
 use crate::task::on_other_thread;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use std::io;
@@ -39,12 +40,21 @@ macro_rules! deduct_wait {
     ($effect:ident, $tries:ident, $arguments:ident) => {};
 }
 
+macro_rules! on_leader {
+    ($caller:ident, $name:ident, $method:ident($($argument:ident),*)) => {
+        $caller.local($name).$method($($argument),*)
+    };
+    ($caller:ident, $name:ident, $method:ident($($argument:ident),*), $of_broker:ident) => {
+        $caller.broker().$of_broker($name, $($argument),*).map_err(Error::from)
+    };
+}
+
 macro_rules! calls {
-    ($($(#[$doc:meta])+ $operation:ident, $effect:ident, $target:ident: $method:ident $(as $rpc:ident)? ($($argument:ident: $type:ty),*) -> $result:ty;)+) => {
+    ($($(#[$doc:meta])* $operation:ident, $effect:ident, $target:ident: $visible:vis fn $method:ident $(as $rpc:ident)? ($($argument:ident: $type:ty),*) -> $result:ty $(=> $of_broker:ident)?;)+) => {
         // The futures are boxed, so that their code is compiled once, and not again for each protocol.
         impl Caller {$(
-            $(#[$doc])+
-            pub fn $method<'a>(&'a self, name: &'a QueueName, $($argument: $type),*) -> BoxFuture<'a, Result<$result, Error>> {
+            $(#[$doc])*
+            $visible fn $method<'a>(&'a self, name: &'a QueueName, $($argument: $type),*) -> BoxFuture<'a, Result<$result, Error>> {
                 Box::pin(async move {
                     self.check(Operation::$operation, Some(name))?;
                     let mut tries = Tries::new(self, Target::$target(name), Effect::$effect);
@@ -63,7 +73,7 @@ macro_rules! calls {
                             Ok(None) if planted!("calls_hang") => std::future::pending().await,
                             Ok(None) => {
                                 let ($($argument,)*) = arguments;
-                                self.actor().does(self.local(name).$method($($argument),*)).await.map_err(|error| self.present(error))
+                                self.actor().does(on_leader!(self, name, $method($($argument),*) $(, $of_broker)?)).await.map_err(|error| self.present(error))
                             }
                             Err(error) => Err(error),
                         };
@@ -88,6 +98,8 @@ macro_rules! calls {
             name: &QueueName,
             mut packet: Packet,
         ) -> io::Result<Packet> {
+            // Nodes of format 3 have two names for it.
+            let method = if method == b"search_strictly" { b"search" } else { method };
             $(if method == [$(stringify!($rpc),)? stringify!($method)][0].as_bytes() {
                 let ($($argument,)*) = packet.take_json()?;
                 let result = unless_deposed(caller.$method(name, $($argument),*).await)?;
@@ -102,122 +114,99 @@ macro_rules! calls {
 }
 
 calls! {
-    /// [`Caller::declare`] with all settings.
-    #[doc(hidden)]
-    Declare, Write, Queue: declare_config as declare(settings: QueueConfig, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
-    /// [`Caller::change`] with all settings.
-    #[doc(hidden)]
-    ManageQueue, Write, Queue: change_config as change(patch: Value, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
-    /// [`Caller::show`] with all settings.
-    #[doc(hidden)]
-    ShowQueues, Read, Queue: report as show() -> QueueReport;
+    /// Declares a queue, and returns its settings. `named` are the settings that the client has given.
+    Declare, Write, Queue: pub fn declare(settings: QueueSettings, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
+    /// Changes a queue's settings by a JSON merge patch, and returns them.
+    ManageQueue, Write, Queue: pub fn change(patch: Value, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
+    /// All that can be seen of a queue.
+    ShowQueues, Read, Queue: pub fn show() -> QueueReport;
     /// Fails unless a queue has one of these revisions.
-    ShowQueues, Read, Queue: check_revision(wanted: IfMatch) -> ();
+    ShowQueues, Read, Queue: pub fn check_revision(wanted: IfMatch) -> ();
     /// Deletes a queue. Also says whether it is known what the queue held.
-    ManageQueue, Write, Queue: delete(wanted: Option<IfMatch>) -> (Deleted, bool);
+    ManageQueue, Write, Queue: pub fn delete(wanted: Option<IfMatch>) -> (Deleted, bool);
     /// Deletes a queue if it holds no messages but those that are ignored. None can arrive in between.
-    ManageQueue, Write, Queue: delete_if_empty(wanted: Option<IfMatch>, ignored: Ignored) -> (Deleted, bool);
+    ManageQueue, Write, Queue: pub fn delete_if_empty(wanted: Option<IfMatch>, ignored: Ignored) -> (Deleted, bool);
     /// Stops delivery, or lets it go on.
-    ManageQueue, Write, Queue: pause(is_paused: bool) -> Paused;
+    ManageQueue, Write, Queue: pub fn pause(is_paused: bool) -> Paused => pause;
     /// Delivers the missing messages of a queue again, or releases them.
-    ManageQueue, Write, Queue: reconcile(action: Reconcile) -> Balance;
+    ManageQueue, Write, Queue: pub fn reconcile(action: Reconcile) -> Balance => reconcile;
     /// Why publishers and receivers wait.
-    ShowQueues, Read, Queue: explain() -> Explained;
+    ShowQueues, Read, Queue: pub fn explain() -> Explained;
     /// Who received lately.
-    Monitor, Read, Queue: consumers() -> Vec<Consumer>;
-    /// The last ten minutes of a queue.
-    ShowQueues, Read, Queue: queue_history() -> QueueHistory;
-    /// A part of [`Caller::queue_history_since`].
-    #[doc(hidden)]
-    ShowQueues, Read, Queue: queue_history_of(is_day: bool) -> (QueueHistory, u64);
+    Monitor, Read, Queue: pub fn consumers() -> Vec<Consumer> => consumers;
+    /// The last day or the last ten minutes of a queue, and when its history began.
+    ShowQueues, Read, Queue: pub fn queue_history as queue_history_of(is_day: bool) -> (QueueHistory, u64);
     /// Counts a webhook against its rate. The leader does, so that the rate holds over all nodes.
-    Publish, Read, Queue: take_webhook_turn() -> ();
+    Publish, Read, Queue: pub fn take_webhook_turn() -> ();
 
     /// Ready messages in the order of delivery, without leasing them.
-    Consume, Read, Queue: peek(max: usize) -> Charged<Vec<StoredMessage>>;
+    Consume, Read, Queue: pub fn peek(max: usize) -> Charged<Vec<StoredMessage>>;
     /// Dead messages without their payloads. With a filter, also how many match it.
-    ListDead, Read, Queue: dead(filter: Option<DeadFilter>, after: Option<Seq>, max: usize) -> Charged<(DeadPage, Option<u64>)>;
+    ListDead, Read, Queue: pub fn dead(filter: Option<DeadFilter>, after: Option<Seq>, max: usize) -> Charged<(DeadPage, Option<u64>)>;
     /// Dead messages with their payloads.
-    Consume, Read, Queue: peek_dead(after: Option<Seq>, max: usize) -> Charged<DeadMessages>;
+    Consume, Read, Queue: pub fn peek_dead(after: Option<Seq>, max: usize) -> Charged<DeadMessages>;
     /// One message, and where it stands.
-    Consume, Read, Queue: message(seq: Seq) -> MessageView;
-    /// [`Caller::find`], of which a leader of an earlier version ignores the newer fields.
-    #[doc(hidden)]
-    ListDead, Read, Queue: search_step as search(query: Query) -> Charged<Hits>;
-    /// The same under a name that a leader lacks if it would ignore `group` and `is_newest_first`.
-    #[doc(hidden)]
-    ListDead, Read, Queue: search_strictly(query: Query) -> Charged<Hits>;
+    Consume, Read, Queue: pub fn message(seq: Seq) -> MessageView;
+    /// One step of a list or a search. What messages hold is searched and shown only with the right `consume`.
+    ListDead, Read, Queue: pub fn search(search: Search) -> Charged<Found>;
     /// Dead messages by error.
-    ListDead, Read, Queue: dead_groups() -> Charged<DeadGroups>;
+    ListDead, Read, Queue: pub fn dead_groups() -> Charged<DeadGroups>;
     /// The stack trace that this queue keeps of a message. [`Caller::trace`] also follows a dead letter to where it died.
-    Consume, Read, Queue: own_trace(seq: Seq) -> Trace;
+    Consume, Read, Queue: pub fn own_trace(seq: Seq) -> Trace => trace;
     /// Makes a delayed or retrying message ready.
-    Manage, Write, Queue: run_now(seq: Seq) -> RunNow;
+    Manage, Write, Queue: pub fn run_now(seq: Seq) -> RunNow;
     /// What became of a message. Waits for it to finish, at most so long.
-    Outcome, Wait, Queue: outcome(seq: Seq, wait: Duration) -> Standing;
+    Outcome, Wait, Queue: pub fn outcome(seq: Seq, wait: Duration) -> Standing;
     /// Deletes one message that is not in flight.
-    Manage, Write, Queue: cancel(seq: Seq) -> Cancelled;
+    Manage, Write, Queue: pub fn cancel(seq: Seq) -> Cancelled;
     /// A part of [`Caller::cancel_running`].
-    #[doc(hidden)]
-    Manage, Write, Queue: cancel_or_mark(seq: Seq) -> Cancelled;
-    /// A part of [`Caller::running`].
-    #[doc(hidden)]
-    Outcome, Read, Queue: show_running(seq: Seq) -> Running;
-    /// A part of [`Caller::last_error`].
-    #[doc(hidden)]
-    Outcome, Read, Queue: show_error(seq: Seq) -> Option<String>;
+    Manage, Write, Queue: pub(super) fn cancel_or_mark(seq: Seq) -> Cancelled;
+    /// What is known of a message in flight beside its lease.
+    Outcome, Read, Queue: pub fn running as show_running(seq: Seq) -> Running;
+    /// The error of the last failed attempt of a message that has not finished.
+    Outcome, Read, Queue: pub fn last_error as show_error(seq: Seq) -> Option<String>;
     /// Makes dead messages ready again, in the queue `to` if one is named.
-    ManageQueue, Write, Queue: redrive(which: Redrive, to: Option<QueueName>) -> Moved;
+    ManageQueue, Write, Queue: pub fn redrive(which: Redrive, to: Option<QueueName>) -> Moved;
     /// Deletes messages.
-    ManageQueue, Write, Queue: purge(which: Purge) -> Purged;
+    ManageQueue, Write, Queue: pub fn purge(which: Purge) -> Purged;
     /// Stores records of a backup in a queue that [`Caller::restore`] has declared.
-    Administer, Write, Queue: restore_part(part: RestorePart) -> ();
+    Administer, Write, Queue: pub fn restore_part(part: RestorePart) -> ();
 
-    /// Settles deliveries by their receipts. `error` is kept for those who look at the messages later.
-    Consume, Settle, Queue: settle(verb: Verb, receipts: Vec<String>, error: Option<String>) -> Vec<Settled>;
-    /// The same with a stack trace. Nodes of earlier versions lack it, so use [`Caller::fail`].
-    Consume, Settle, Queue: settle_with_trace(verb: Verb, receipts: Vec<String>, error: Option<String>, trace: String) -> Vec<Settled>;
-    /// Acknowledges a delivery with a result, which is JSON. Also says whether the message has a result now.
-    Consume, Settle, Queue: ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
-    /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.
-    Consume, Settle, Queue: nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
-    /// Delays messages without using their attempts. Only if [`Caller::leader_has`] that feature.
-    #[doc(hidden)]
-    Consume, Settle, Queue: postpone(receipts: Vec<String>, error: String, time: Duration) -> Vec<Settled>;
-    /// Keeps the cause of a hold for `explain`. Nodes of earlier versions lack it.
-    #[doc(hidden)]
-    Consume, Settle, Queue: note_hold(error: String, time: Duration) -> ();
-    /// A part of [`Caller::renew`].
-    #[doc(hidden)]
-    Consume, Settle, Queue: note_progress(receipts: Vec<String>, progress: Vec<Option<String>>) -> Vec<(Settled, bool)>;
+    /// A part of [`Caller::settle`].
+    Consume, Settle, Queue: pub(super) fn settle_at_once(request: Settle) -> Settlement => settle;
     /// A part of [`Caller::return_lost_deliveries`].
-    #[doc(hidden)]
-    Consume, Write, Queue: undo_others(consumer: ConsumerName, receipts: Vec<String>) -> ();
+    Consume, Write, Queue: pub(super) fn undo_others(consumer: ConsumerName, receipts: Vec<String>) -> () => undo_others;
     /// Ends a subscription, and says whether there was one. With `keep`, only so many of its deliveries stay leased.
-    Consume, Settle, Queue: end_subscription(subscription: String, keep: Option<u64>) -> bool;
+    Consume, Settle, Queue: pub fn end_subscription(subscription: String, keep: Option<u64>) -> bool;
 
     /// Creates or replaces a schedule, and says whether it is new. It needs the right `publish` too.
-    Manage, Write, Queue: set_schedule(schedule: QueueName, definition: ScheduleDefinition) -> (ScheduleView, bool);
+    Manage, Write, Queue: pub fn set_schedule(schedule: QueueName, definition: ScheduleDefinition) -> (ScheduleView, bool);
     /// A schedule with so many next times, if it exists.
-    ShowQueues, Read, Queue: schedule(schedule: QueueName, next: usize) -> Option<ScheduleView>;
+    ShowQueues, Read, Queue: pub fn schedule(schedule: QueueName, next: usize) -> Option<ScheduleView>;
     /// Pauses a schedule, or lets it go on. That needs the right `publish` too.
-    Manage, Write, Queue: pause_schedule(schedule: QueueName, is_paused: bool) -> Option<ScheduleView>;
+    Manage, Write, Queue: pub fn pause_schedule(schedule: QueueName, is_paused: bool) -> Option<ScheduleView>;
     /// Deletes a schedule.
-    Manage, Write, Queue: delete_schedule(schedule: QueueName) -> Option<ScheduleView>;
-    /// Publishes a schedule's message now, at the caller's cost. It needs the right `publish` too.
-    Manage, Write, Queue: run_schedule(schedule: QueueName) -> Option<Seq>;
-    /// A part of [`Caller::run_schedule_now`].
-    #[doc(hidden)]
-    Manage, Write, Queue: run_schedule_once(schedule: QueueName) -> Option<(Seq, bool)>;
+    Manage, Write, Queue: pub fn delete_schedule(schedule: QueueName) -> Option<ScheduleView>;
+    /// Publishes a schedule's message now, at the caller's cost. Also says whether a unique key has dropped it. It needs the right `publish` too.
+    Manage, Write, Queue: pub fn run_schedule as run_schedule_once(schedule: QueueName) -> Option<(Seq, bool)>;
     /// A part of [`Caller::schedules`]: those of this queue, or of all queues of its shard.
-    ShowQueues, Read, Queue: list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;
+    ShowQueues, Read, Queue: pub fn list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;
 
     /// Replaces or renews a session's throttles on a queue, and returns all throttles of that queue.
-    Consume, Write, Queue: declare_throttles(declaration: Declaration) -> Vec<ActiveThrottle>;
+    Consume, Write, Queue: pub fn declare_throttles(declaration: Declaration) -> Vec<ActiveThrottle>;
     /// One throttle, with the `top` buckets at which the most messages wait.
-    ShowThrottles, Read, Throttle: throttle(top: usize) -> ThrottleView;
+    ShowThrottles, Read, Throttle: pub fn throttle(top: usize) -> ThrottleView;
     /// One bucket of a throttle. An empty key names the shared one.
-    ShowThrottles, Read, Throttle: bucket(key: Vec<String>) -> BucketView;
+    ShowThrottles, Read, Throttle: pub fn bucket(key: Vec<String>) -> BucketView;
     /// Closes a bucket for so long from now. Zero opens it.
-    HoldBucket, Write, Throttle: hold_bucket(key: Vec<String>, time: Duration) -> BucketView;
+    HoldBucket, Write, Throttle: pub fn hold_bucket(key: Vec<String>, time: Duration) -> BucketView;
+
+    // For nodes of cluster format 3.
+    Consume, Settle, Queue: pub(super) fn settle_plainly as settle(verb: Verb, receipts: Vec<String>, error: Option<String>) -> Vec<Settled>;
+    Consume, Settle, Queue: pub(super) fn settle_with_trace(verb: Verb, receipts: Vec<String>, error: Option<String>, trace: String) -> Vec<Settled>;
+    Consume, Settle, Queue: pub(super) fn ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
+    Consume, Settle, Queue: pub(super) fn nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
+    Consume, Settle, Queue: pub(super) fn postpone(receipts: Vec<String>, error: String, time: Duration) -> Vec<Settled>;
+    Consume, Settle, Queue: pub(super) fn note_hold(error: String, time: Duration) -> () => note_hold;
+    Consume, Settle, Queue: pub(super) fn note_progress(receipts: Vec<String>, progress: Vec<Option<String>>) -> Vec<(Settled, bool)> => note_progress;
 }

@@ -7,8 +7,7 @@ use super::serve::unless_deposed;
 use super::tries::Tries;
 use super::{Caller, Error, ErrorKind, Operation};
 use crate::api::{
-    Declaration, Delivered, Fault, HoldScope, NoMessages, PAYLOAD_CEILING, RETRY_DELAY_MAX,
-    Receive, Settled, Verb, bounds,
+    Declaration, Delivered, Fault, NoMessages, PAYLOAD_CEILING, Receive, Settle, Settlement,
 };
 use crate::broker::{Credit, Handoff, Received, Terms};
 use crate::name::{ConsumerName, QueueName};
@@ -31,14 +30,13 @@ pub(super) struct Deliveries {
     handoff: Option<Terms>,
 }
 
-/// Follows the arguments of a receive or a subscription: the calling node keeps to [`Terms`]. Earlier versions neither send nor read it.
+/// Follows the arguments of a receive or a subscription. A leader of 0.4.0 sends no [`Terms`] without it.
 pub(super) const TAKES_TERMS: &[u8] = b"terms";
 
 /// A consumer on another node.
 pub(super) struct Remote<'a> {
     pub(super) caller: &'a Caller,
     pub(super) responder: &'a Responder,
-    takes_terms: bool,
 }
 
 impl Caller {
@@ -114,7 +112,19 @@ impl Caller {
         self.until_ended(local.receive(ask, None, declaration.map(Arc::new))).await
     }
 
-    /// Undoes a consumer's deliveries, except those with these receipts. A leader before 0.4.0 leaves them until their leases end.
+    /// Ends or renews deliveries by their receipts.
+    pub fn settle<'a>(
+        &'a self,
+        queue: &'a QueueName,
+        request: Settle,
+    ) -> BoxFuture<'a, Result<Settlement, Error>> {
+        match self.broker().may_have_format_3() {
+            true => Box::pin(self.settle_in_parts(queue, request)),
+            false => self.settle_at_once(queue, request),
+        }
+    }
+
+    /// Undoes a consumer's deliveries, except those with these receipts.
     #[doc(hidden)]
     pub async fn return_lost_deliveries(
         &self,
@@ -125,20 +135,11 @@ impl Caller {
         if planted!("lost_delivery_stays") {
             return Ok(());
         }
-        match self.undo_others(queue, consumer, receipts).await {
-            Err(error) if error.is_lacking() => Ok(()),
-            result => result,
-        }
+        self.undo_others(queue, consumer, receipts).await
     }
 }
 
-impl<'a> Remote<'a> {
-    /// `rest` is what follows the call's arguments.
-    pub(super) fn new(caller: &'a Caller, responder: &'a Responder, rest: &Packet) -> Self {
-        let takes_terms = rest.peek() == Some(TAKES_TERMS) && !planted!("forwarded_is_final");
-        Self { caller, responder, takes_terms }
-    }
-
+impl Remote<'_> {
     /// A node that is silent gets no deliveries.
     pub(super) async fn unless_silent<T>(
         &self,
@@ -155,7 +156,7 @@ impl<'a> Remote<'a> {
     /// Deliveries as a reply. They are offered or handed off when the connection takes them, and undone if it never does.
     pub(super) async fn pack(&self, received: Received) -> Result<(Packet, Guard), Error> {
         let Received { mut messages, why, ends_in, hand_off: mut handoff } = received;
-        let terms = handoff.leased().filter(|_| self.takes_terms);
+        let terms = handoff.leased().filter(|_| !planted!("forwarded_is_final"));
         let terms = terms.map(|(of, is_offer)| Terms { of: of.clone(), is_offer });
         let is_offer = terms.as_ref().is_some_and(|terms| terms.is_offer);
         let take = |of: &mut Delivered| std::mem::take(&mut of.message.content.payload);
@@ -228,7 +229,7 @@ pub(super) async fn serve(
     responder: &Responder,
 ) -> io::Result<(Packet, Option<Guard>)> {
     let (ask, declaration) = methods::Receive::take_request(&mut call)?;
-    let remote = Remote::new(caller, responder, &call);
+    let remote = Remote { caller, responder };
     let packed = async { remote.pack(caller.receive(queue, ask, declaration).await?).await };
     match remote.unless_silent(packed).await {
         Ok((packet, guard)) => Ok((packet, Some(guard))),
@@ -245,56 +246,6 @@ impl Local<'_> {
     ) -> Result<Received, Error> {
         let received = self.broker.receive_on_credit(self.name, ask, credit, declaration).await;
         received.map_err(|fault| self.caller.present(self.conceal_queues(fault).into()))
-    }
-
-    pub(super) async fn settle(
-        &self,
-        verb: Verb,
-        receipts: Vec<String>,
-        error: Option<String>,
-    ) -> Result<Vec<Settled>, Error> {
-        if let Verb::NackAfter(delay) = verb {
-            bounds::duration("delay_ms", delay, Duration::ZERO, RETRY_DELAY_MAX)?;
-        }
-        Ok(self.broker.settle_with_error(self.name, verb, receipts, error.as_deref()).await?)
-    }
-
-    pub(super) async fn ack_with_result(
-        &self,
-        receipt: String,
-        result: String,
-    ) -> Result<(Vec<Settled>, bool), Error> {
-        Ok(self.broker.ack_with_result(self.name, receipt, &result).await?)
-    }
-
-    pub(super) async fn nack_and_hold(
-        &self,
-        receipts: Vec<String>,
-        scope: HoldScope,
-        time: Duration,
-    ) -> Result<Vec<Settled>, Error> {
-        Ok(self.broker.nack_and_hold(self.name, receipts, scope, time).await?)
-    }
-
-    pub(super) async fn postpone(
-        &self,
-        receipts: Vec<String>,
-        error: String,
-        time: Duration,
-    ) -> Result<Vec<Settled>, Error> {
-        Ok(self.broker.postpone(self.name, receipts, error, time).await?)
-    }
-
-    pub(super) async fn undo_others(
-        &self,
-        consumer: ConsumerName,
-        receipts: Vec<String>,
-    ) -> Result<(), Error> {
-        Ok(self.broker.undo_others(self.name, consumer, receipts).await?)
-    }
-
-    pub(super) async fn note_hold(&self, error: String, time: Duration) -> Result<(), Error> {
-        Ok(self.broker.note_hold(self.name, &error, time).await?)
     }
 
     pub(super) async fn end_subscription(

@@ -1,8 +1,8 @@
 //! Publishes of running jobs: who may make them, and which jobs wait because even those are refused.
 
 use super::lately::{Refusing, without_hint};
-use super::{Caller, Error, Service, lock};
-use crate::api::{Exemptions, Feature, Label, Seq, Settled, Waits};
+use super::{Caller, Error, Service};
+use crate::api::{Exemptions, Label, Seq, Settle, Settled, Waits};
 use crate::broker::Broker;
 use crate::name::QueueName;
 use std::collections::BTreeMap;
@@ -61,11 +61,10 @@ impl Caller {
         let job = Broker::claimed_job(receipt)?;
         // A copy, so that the response does not name the leader of the job's queue.
         let asking = self.clone().without_suggestions();
-        if !asking.leader_has(&queue, Feature::RunningJobs).await {
-            return None;
-        }
-        let leases = asking.note_progress(&queue, vec![receipt.to_owned()], Vec::new()).await;
-        matches!(leases.as_deref(), Ok([(Settled::Done, _)]))
+        let request = Settle { receipts: vec![receipt.to_owned()], ..Settle::default() };
+        let leases = asking.settle(&queue, request).await;
+        leases
+            .is_ok_and(|leases| leases.results == [Settled::Done])
             .then(|| Self { job: Some(Arc::new((queue, job))), ..self.for_job(serves_queue) })
     }
 
@@ -91,7 +90,7 @@ impl Caller {
             "queue_full" => "start workers for the full queue, purge it, or raise its limit",
             _ => return,
         };
-        let (time, mut all) = (self.broker().time(), lock(&self.service.lately.jobs));
+        let (time, mut all) = (self.broker().time(), self.service.lately.jobs.lock());
         let new = || WaitingJobs { since_ms: time.wall_ms(), ..WaitingJobs::default() };
         let waiting = all.entry(queue.clone()).or_insert_with(new);
         for job in jobs {
@@ -110,7 +109,7 @@ impl Caller {
         let Some((queue, job)) = self.job.as_deref() else { return };
         if let Some(error) = error {
             self.note_waiting_jobs(queue, vec![*job], target, error);
-        } else if let Some(waiting) = lock(&self.service.lately.jobs).get_mut(queue) {
+        } else if let Some(waiting) = self.service.lately.jobs.lock().get_mut(queue) {
             waiting.jobs.remove(job);
         }
     }
@@ -118,7 +117,7 @@ impl Caller {
 
 impl Service {
     pub(super) fn forget_waiting_jobs(&self, now: Duration) {
-        lock(&self.lately.jobs).retain(|_, waiting| {
+        self.lately.jobs.lock().retain(|_, waiting| {
             waiting.jobs.retain(|_, until| now < *until);
             !waiting.jobs.is_empty()
         });
@@ -130,7 +129,7 @@ impl Service {
             since_ms: waiting.since_ms,
             waits: Waits::new(JOBS_WAIT, waiting.sentence()),
         };
-        let all = lock(&self.lately.jobs);
+        let all = self.lately.jobs.lock();
         all.iter().filter(|(_, waiting)| !waiting.jobs.is_empty()).map(told).collect()
     }
 }

@@ -25,12 +25,12 @@ const REMOTE_WAIT: Duration = Duration::from_millis(250);
 /// How much longer a former leader that still runs gets for a publish. Without its answer, a message without a key stays in doubt.
 const LATE_ANSWER: Duration = Duration::from_millis(1_500);
 pub(super) const REPLACED: &str = "it is no longer the leader";
-/// Released nodes refuse with these words too.
+/// Nodes of other versions refuse with these words too.
 pub(super) const LACKS_OPERATION: &str = "it runs an earlier version, which lacks this operation";
 
 /// What decides where a call is done.
 #[derive(Clone, Copy, Debug)]
-pub enum Target<'a> {
+pub(super) enum Target<'a> {
     /// The leader of this queue's shard.
     Queue(&'a QueueName),
     /// The node that counts this throttle.
@@ -104,13 +104,6 @@ pub(super) struct Forwarded {
     pub(super) leader: Peer,
 }
 
-impl Error {
-    /// The leader runs an earlier version, which lacks the operation. It has done nothing.
-    pub(super) fn is_lacking(&self) -> bool {
-        self.message.ends_with(LACKS_OPERATION)
-    }
-}
-
 impl Forwarded {
     /// The first part of each reply.
     pub(super) fn result<T>(
@@ -167,8 +160,7 @@ impl Caller {
             is_page: self.is_dashboard,
             without_suggestions: !self.suggests_names,
             is_own: self.is_own,
-            // A leader before 0.4.0 knows no follow-ups, and lets a worker of AMQP pass level hard by this.
-            is_moving: self.exemptions.level_hard || self.is_amqp && self.exemptions.follow_up,
+            is_moving: self.exemptions.level_hard,
             may_exceed: self.exemptions.queue_length,
             any_size: self.exemptions.payload_max,
             is_follow_up: self.exemptions.follow_up && !self.exemptions.level_hard,

@@ -1,10 +1,10 @@
 //! The last ten minutes of the whole broker, a point a second, and the last day in steps of five minutes.
 
+use parking_lot::Mutex;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
 pub(super) const STEP: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ pub struct HistoryResponse {
 
 impl History {
     pub(super) fn add(&self, sample: Sample) {
-        let (recent, day) = &mut *super::lock(&self.0);
+        let (recent, day) = &mut *self.0.lock();
         for (samples, step, most) in [(recent, Duration::ZERO, POINTS), (day, DAY_STEP, DAY_POINTS)]
         {
             // The wall clock was set back, and charts need times that rise.
@@ -67,12 +67,12 @@ impl History {
     }
 
     pub(super) fn after(&self, after: Option<u64>) -> HistoryResponse {
-        columns(&super::lock(&self.0).0, STEP, after)
+        columns(&self.0.lock().0, STEP, after)
     }
 
     /// Its last step is still running.
     pub(super) fn day_after(&self, after: Option<u64>) -> HistoryResponse {
-        let (recent, day) = &*super::lock(&self.0);
+        let (recent, day) = &*self.0.lock();
         let mut day = day.clone();
         day.extend(
             recent

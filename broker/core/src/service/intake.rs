@@ -1,9 +1,9 @@
 //! Bodies wait unread while their queue is behind. Their senders then wait in TCP, and memory stays free for other queues.
 
-use super::lock;
+use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
 /// A body up to this size is in the socket's buffer anyway.
@@ -46,7 +46,7 @@ impl Intake {
         if bytes <= SMALL {
             return None;
         }
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         let line = queues.get_mut(queue).filter(|line| line.bytes >= self.behind)?;
         while line.waiting.pop_front_if(|(_, gone)| gone.is_closed()).is_some() {}
         let (sender, receiver) = oneshot::channel();
@@ -58,7 +58,7 @@ impl Intake {
     /// Counts a body that was read. One that is still being read does not count, or slow senders could close a queue.
     pub(super) fn count(self: &Arc<Self>, queue: &str, bytes: u64) -> Option<Ticket> {
         (bytes > SMALL).then(|| {
-            lock(&self.queues).entry(queue.to_owned()).or_default().bytes += bytes;
+            self.queues.lock().entry(queue.to_owned()).or_default().bytes += bytes;
             Ticket { intake: Arc::clone(self), queue: queue.to_owned(), bytes }
         })
     }
@@ -67,7 +67,7 @@ impl Intake {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut next = Vec::new();
-        let mut queues = lock(&self.intake.queues);
+        let mut queues = self.intake.queues.lock();
         let Some(line) = queues.get_mut(&self.queue) else { return };
         line.bytes -= self.bytes;
         while line.bytes < self.intake.behind
@@ -107,6 +107,6 @@ mod tests {
         assert!(last.try_recv().is_err());
         drop(second);
         drop((ticket, last.try_recv().unwrap()));
-        assert!(lock(&intake.queues).is_empty());
+        assert!(intake.queues.lock().is_empty());
     }
 }

@@ -4,9 +4,10 @@
 
 use crate::api::LARGE_PAYLOAD_MAX;
 use crate::share::{MemoryAccount, Oversize, Pool, Taken, Use};
-use crate::task::{guarded_bytes, lock};
+use crate::task::guarded_bytes;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -64,7 +65,7 @@ impl LargeMemory {
         let (pool, missed) = &self.pools[purpose as usize];
         let taken = pool.try_take(&party.map(Arc::from), bytes);
         if taken.is_none() {
-            *lock(missed) = Some(Instant::now());
+            *missed.lock() = Some(Instant::now());
         }
         taken.map(|taken| Reservation(taken, Arc::clone(missed)))
     }
@@ -79,7 +80,7 @@ impl LargeMemory {
 impl Reservation {
     /// Whether others lack room in its pool.
     pub fn is_wanted(&self) -> bool {
-        self.0.is_awaited() || lock(&self.1).is_some_and(|at| at.elapsed() < 2 * Upload::TICK)
+        self.0.is_awaited() || self.1.lock().is_some_and(|at| at.elapsed() < 2 * Upload::TICK)
     }
 
     /// The same bytes, which keep the reservation until their last clone is dropped.

@@ -4,13 +4,13 @@
 
 use super::follow_ups::{JOBS_WAIT, WaitingJobs};
 use super::refused_webhooks::RefusedWebhooks;
-use super::{Error, Service, lock};
+use super::{Error, Service};
 use crate::activity::Figures;
 use crate::api::{AttentionItem, Explained, Label, Waits};
 use crate::name::QueueName;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// A refusal is shown for so long, or until the time at which its publisher may try again.
@@ -116,7 +116,7 @@ impl Service {
             return;
         }
         let (time, rates_revision) = (self.broker.time(), self.broker.limiter().revision());
-        let (now, mut entries) = (time.elapsed(), lock(&self.lately.entries));
+        let (now, mut entries) = (time.elapsed(), self.lately.entries.lock());
         let mut key = (queue.cloned(), refusal.reason);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(&key) {
             key.0 = None;
@@ -138,13 +138,13 @@ impl Service {
     /// Forgets what is over.
     pub(super) fn forget_refusals(&self) {
         let (now, revision) = (self.broker.time().elapsed(), self.broker.limiter().revision());
-        lock(&self.lately.entries).retain(|(queue, reason), entry| {
+        self.lately.entries.lock().retain(|(queue, reason), entry| {
             entry.lasts(reason, now, revision)
                 && queue.as_ref().is_none_or(|name| self.broker.totals_of(name).is_ok())
         });
         self.forget_refused_webhooks(now);
         self.forget_waiting_jobs(now);
-        let mut since = lock(&self.lately.no_connection_since_ms);
+        let mut since = self.lately.no_connection_since_ms.lock();
         let is_short = self.options.connections.left_for_publishers() == 0;
         *since = is_short.then(|| since.unwrap_or_else(|| self.broker.time().wall_ms()));
     }
@@ -162,10 +162,10 @@ impl Service {
             let waits = Waits { reason, detail, ends_in: entry.retry_at.checked_sub(now) };
             Refusing { queue: queue.clone(), since_ms: entry.since_ms, waits }
         };
-        let mut all: Vec<_> = lock(&self.lately.entries).iter().map(told).collect();
+        let mut all: Vec<_> = self.lately.entries.lock().iter().map(told).collect();
         all.extend(self.refused_webhooks(&node, now));
         all.extend(self.waiting_jobs());
-        if let Some(since_ms) = *lock(&self.lately.no_connection_since_ms) {
+        if let Some(since_ms) = *self.lately.no_connection_since_ms.lock() {
             let (open, max) = (self.options.connections.open(), self.options.connections.max());
             let detail = format!(
                 "{node} has no connection left for a new publisher: {open} are open of at most {max} (http.connections), and the remaining connections are reserved for other requests (http.connections_kept)"

@@ -2,12 +2,13 @@
 //!
 //! A limit for each address would also refuse the workers that share an address with a broken one, behind a NAT or a proxy.
 
-use super::{Caller, Error, lock};
+use super::{Caller, Error};
 use crate::access::{StrangerId, Strangers};
 use crate::api::Fault;
 use crate::share::{self, Pool, Taken};
+use parking_lot::Mutex;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use tokio::sync::oneshot;
 
 /// So many stay in any case, so that new workers have time for their first request.
@@ -44,13 +45,13 @@ impl Lobby {
     /// Adds a connection. It must close if the receiver gets a value.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> (Seat, oneshot::Receiver<()>) {
         let (evict, evicted) = oneshot::channel();
-        let id = lock(&self.strangers).add(address, evict);
+        let id = self.strangers.lock().add(address, evict);
         (Seat { lobby: Arc::clone(self), id, left: Once::new(), place: Mutex::default() }, evicted)
     }
 
     /// Tells a connection to close, and returns whether there was one.
     pub(super) fn make_room(&self) -> bool {
-        lock(&self.strangers).evict(self.spared).is_some_and(|evict| evict.send(()).is_ok())
+        self.strangers.lock().evict(self.spared).is_some_and(|evict| evict.send(()).is_ok())
     }
 }
 
@@ -62,7 +63,7 @@ impl Seat {
         if tenant.is_none() && self.left.is_completed() {
             return Ok(());
         }
-        let (mut place, Lobby { places, kept, .. }) = (lock(&self.place), &*self.lobby);
+        let (mut place, Lobby { places, kept, .. }) = (self.place.lock(), &*self.lobby);
         if !place.as_ref().is_some_and(|of| of.is_of(tenant)) {
             let taken = places
                 .try_take(tenant, 1)
@@ -79,7 +80,7 @@ impl Seat {
 
     /// The connection has logged in. Only the first call takes a lock.
     pub fn leave(&self) {
-        self.left.call_once(|| drop(lock(&self.lobby.strangers).remove(self.id)));
+        self.left.call_once(|| drop(self.lobby.strangers.lock().remove(self.id)));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Who asks.
 
-use super::{Caller, Error, ErrorKind, Options, Service, lock};
+use super::{Caller, Error, ErrorKind, Options, Service};
 use crate::access::{Digest, FailedLogins, Secret, Sessions};
 use crate::broker::Cluster;
+use parking_lot::Mutex;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -48,11 +49,11 @@ impl Logins {
     }
 
     pub(super) fn failed(&self) -> u64 {
-        lock(&self.failed).total
+        self.failed.lock().total
     }
 
     fn refuse(&self, client: IpAddr, why: &str) -> Error {
-        let Some(wait) = lock(&self.failed).count(client, self.begun.elapsed()) else {
+        let Some(wait) = self.failed.lock().count(client, self.begun.elapsed()) else {
             tracing::info!(%client, why, "a login failed");
             return Error::new(ErrorKind::Unauthorized, why);
         };
@@ -132,7 +133,7 @@ impl Service {
             }
             (None, Credentials::Sessions(secrets)) => {
                 let now = logins.begun.elapsed();
-                let find = |secret: &&[u8]| lock(&logins.sessions).find(&Digest::of(secret), now);
+                let find = |secret: &&[u8]| logins.sessions.lock().find(&Digest::of(secret), now);
                 let found = secrets.iter().find_map(find);
                 found.ok_or_else(|| logins.refuse(client, "the session has ended"))?
             }
@@ -142,7 +143,7 @@ impl Service {
 
     /// Ends the session with this secret, if there is one.
     pub fn end_session(&self, secret: &[u8]) {
-        lock(&self.logins.sessions).end(&Digest::of(secret));
+        self.logins.sessions.lock().end(&Digest::of(secret));
     }
 }
 
@@ -154,7 +155,7 @@ impl Caller {
     pub fn begin_session(&self) -> Result<(Secret, Duration), Error> {
         let (logins, life) = (&self.service.logins, self.service.options.session);
         let (secret, principal) = (Secret::random("")?, Arc::clone(&self.principal));
-        lock(&logins.sessions).begin(secret.digest(), principal, logins.begun.elapsed(), life);
+        logins.sessions.lock().begin(secret.digest(), principal, logins.begun.elapsed(), life);
         Ok((secret, life))
     }
 }

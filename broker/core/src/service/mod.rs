@@ -12,9 +12,8 @@ mod channels;
 mod connections;
 mod consume;
 mod error;
-#[cfg(test)]
-mod extra_tests;
 mod follow_ups;
+mod format_3;
 mod forward;
 mod health;
 mod history;
@@ -22,8 +21,6 @@ mod intake;
 mod jobs;
 mod large;
 mod lately;
-#[doc(hidden)]
-pub mod legacy;
 mod listen;
 mod lists;
 mod lobby;
@@ -88,9 +85,7 @@ pub use messages::{Charged, Purge, Redrive};
 pub use metrics::escaped as metric_label;
 pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
-#[doc(hidden)]
-pub use queue::QueueReport;
-pub use queue::{IfMatch, QueueDetails};
+pub use queue::{IfMatch, QueueReport};
 pub use rights::Operation;
 pub use routing::RoutingRefusal;
 pub use subscribe::{End, Sink, Subscribe, Subscription};
@@ -101,10 +96,11 @@ use crate::api::Setting;
 use crate::broker::Broker;
 use crate::machine::{Meter, Usage};
 use crate::share::Pool;
-use crate::task::{lock, spawn_blocking};
+use crate::task::spawn_blocking;
 use crate::tls::Certificate;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 

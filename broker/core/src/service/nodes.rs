@@ -15,13 +15,12 @@ impl Service {
     /// In a cluster, waits until this node has a majority.
     ///
     /// # Errors
-    /// It had none for seconds, or some node runs a version without AMQP.
+    /// It had none for seconds.
     pub async fn check_amqp(&self) -> Result<(), Error> {
         if let Some(cluster) = self.broker.cluster() {
             cluster.route(None, Cluster::deadline()).await?;
         }
-        self.check_ready()?;
-        Ok(self.broker.check_upgraded(Feature::Amqp, "clients can connect over AMQP").await?)
+        self.check_ready()
     }
 
     /// Whether all nodes have the feature. A single broker has every feature.

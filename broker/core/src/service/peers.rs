@@ -1,6 +1,7 @@
 //! What only all nodes together know. Each is asked, and none is waited for long.
 
 use super::amqp::AMQP_LOST;
+use super::forward::Arguments;
 use super::lately::{CONNECTIONS, RATE_LIMITED, Refusing};
 use super::methods::{self, StatusMethod};
 use super::{Caller, Service};
@@ -26,6 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const LAGGING_MAX: Duration = Duration::from_secs(5);
 /// A survey is reused for this long for each queue beyond the first hundred.
 const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(500);
+
+const NONE: Arguments<'static> = &|_| {};
 
 /// The last survey of all nodes, and until when it is used.
 pub(super) type LastSurvey = tokio::sync::Mutex<Option<(Arc<[Figures]>, Instant)>>;
@@ -107,14 +110,17 @@ impl Service {
 
 impl Caller {
     /// The replies of the other nodes that are alive, each with its number.
-    fn ask_peers(&self, method: &'static str) -> BoxFuture<'_, Vec<(u32, Bytes)>> {
+    fn ask_peers<'a>(
+        &'a self,
+        method: &'static str,
+        arguments: Arguments<'a>,
+    ) -> BoxFuture<'a, Vec<(u32, Bytes)>> {
         Box::pin(async move {
             let Some(cluster) = self.broker().cluster() else { return Vec::new() };
             let ask = |peer: Peer| async move {
-                if cluster.is_legacy(&peer).await {
-                    return Some((peer.node, self.ask_legacy(cluster, &peer, method).await?));
-                }
-                let reply = cluster.rpc.call(&peer, Lane::Other, self.packet(method, None)).await;
+                let mut call = self.packet(method, None);
+                arguments(&mut call);
+                let reply = cluster.rpc.call(&peer, Lane::Other, call).await;
                 Some((peer.node, reply.ok()?.take().ok()?))
             };
             let all =
@@ -126,45 +132,29 @@ impl Caller {
     pub(super) async fn peers_say<M: Method<Reply: DeserializeOwned>>(
         &self,
     ) -> Vec<(u32, M::Reply)> {
-        self.ask_peers(M::NAME).await.iter().filter_map(read::<M>).collect()
+        self.ask_peers(M::NAME, NONE).await.iter().filter_map(read::<M>).collect()
     }
 
-    /// The same for a method with a request. Nodes that forward over HTTP know none of these.
+    /// The same for a method with a request.
     pub(super) async fn peers_answer<
         M: Method<Request: Serialize + Sync, Reply: DeserializeOwned>,
     >(
         &self,
         request: &M::Request,
     ) -> Vec<(u32, M::Reply)> {
-        let Some(cluster) = self.broker().cluster() else { return Vec::new() };
-        let ask = |peer: Peer| {
-            let mut call = self.packet(M::NAME, None);
-            M::put_request(&mut call, request);
-            timeout(WAIT_MAX, async move {
-                let reply = cluster.rpc.call(&peer, Lane::Other, call).await;
-                Some((peer.node, reply.ok()?.take().ok()?))
-            })
-        };
-        let replies = join_all(cluster.peers().into_iter().map(ask)).await;
-        replies.iter().flatten().flatten().filter_map(read::<M>).collect()
+        let replies = self.ask_peers(M::NAME, &|call| M::put_request(call, request)).await;
+        replies.iter().filter_map(read::<M>).collect()
     }
 
     /// Tells all nodes of the prefixes in a backup. A restore also works without them.
     pub(super) async fn announce_prefixes(&self, prefixes: Vec<String>) {
-        if let Some(cluster) = self.broker().cluster() {
-            let tell = |peer: Peer| {
-                let mut call = self.packet(methods::Prefixes::NAME, None);
-                methods::Prefixes::put_request(&mut call, &prefixes);
-                timeout(WAIT_MAX, async move { cluster.rpc.call(&peer, Lane::Other, call).await })
-            };
-            join_all(cluster.peers().into_iter().map(tell)).await;
-        }
+        self.peers_answer::<methods::Prefixes>(&prefixes).await;
         self.broker().expect_prefixes(prefixes);
     }
 
     /// So a client that goes to another node next finds there what it has just changed.
     pub(super) async fn let_peers_catch_up(&self) {
-        self.ask_peers(methods::CatchUp::NAME).await;
+        self.ask_peers(methods::CatchUp::NAME, NONE).await;
     }
 
     /// The same for a change that takes rights away: a node that lags finds no reason to ask. So this waits until each has it, or has
@@ -174,7 +164,10 @@ impl Caller {
         let (mut told, until) = (Vec::new(), Instant::now() + LAGGING_MAX);
         while Instant::now() < until {
             told.extend(
-                self.ask_peers(methods::CatchUp::NAME).await.into_iter().map(|(node, _)| node),
+                self.ask_peers(methods::CatchUp::NAME, NONE)
+                    .await
+                    .into_iter()
+                    .map(|(node, _)| node),
             );
             if cluster.peers().iter().all(|peer| told.contains(&peer.node)) {
                 return;
@@ -230,7 +223,7 @@ impl Caller {
             }
             let (begun, service) = (Instant::now(), Arc::clone(&self.service));
             let (own, others) =
-                tokio::join!(self.broker().survey(), self.ask_peers(methods::Figures::NAME));
+                tokio::join!(self.broker().survey(), self.ask_peers(methods::Figures::NAME, NONE));
             let merge = move || {
                 let told =
                     others.iter().filter_map(read::<methods::Figures>).flat_map(|(_, of)| of);

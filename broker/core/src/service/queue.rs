@@ -1,15 +1,13 @@
 //! Queues: declared, shown, paused, deleted.
 
 use super::caller::Local;
-use super::{Caller, Error, Operation, lately, rights, settings};
+use super::{Error, Operation, lately, rights, settings};
 use crate::access::Right;
 use crate::api::{
-    Balance, Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Ignored, Paused,
-    QueueConfig, QueueSettings, QueueThrottles, QueueTotals, QueueView, Reconcile, is_default,
+    Balance, Declared, Deleted, Explained, Fault, Ignored, QueueSettings, QueueThrottles,
+    QueueTotals, QueueView,
 };
 use crate::broker::QueueHistory;
-use crate::name::QueueName;
-use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -47,7 +45,8 @@ impl IfMatch {
 
 /// All that can be seen of a queue.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct QueueDetails {
+#[serde(remote = "Self")]
+pub struct QueueReport {
     /// Its settings and counts.
     pub view: QueueView,
     /// What happened to its messages.
@@ -56,93 +55,34 @@ pub struct QueueDetails {
     pub throttles: QueueThrottles,
     /// Its shard, in a cluster.
     pub shard: Option<u8>,
-}
-
-/// [`QueueDetails`], and what that released type has no field for. Nodes of earlier versions send none of that.
-#[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "as in `QueueDetails`")]
-pub struct QueueReport {
-    pub view: QueueView,
-    pub totals: QueueTotals,
-    pub throttles: QueueThrottles,
-    pub shard: Option<u8>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub extra: ExtraSettings,
-    #[serde(default)]
+    /// None while it cannot be read, and from a leader of 0.4.0.
     pub balance: Option<Balance>,
-}
-
-impl Caller {
-    /// Declares a queue, and returns its settings. `named` are the settings that the client has given.
-    pub fn declare<'a>(
-        &'a self,
-        name: &'a QueueName,
-        settings: QueueSettings,
-        named: Vec<String>,
-        wanted: Option<IfMatch>,
-    ) -> BoxFuture<'a, Result<(QueueSettings, Declared), Error>> {
-        let call = self.declare_config(name, settings.into(), named, wanted);
-        Box::pin(async { call.await.map(|(config, declared)| (config.base, declared)) })
-    }
-
-    /// Changes a queue's settings by a JSON merge patch, and returns them.
-    pub fn change<'a>(
-        &'a self,
-        name: &'a QueueName,
-        patch: Value,
-        wanted: Option<IfMatch>,
-    ) -> BoxFuture<'a, Result<(QueueSettings, Declared), Error>> {
-        let call = self.change_config(name, patch, wanted);
-        Box::pin(async { call.await.map(|(config, declared)| (config.base, declared)) })
-    }
-
-    /// The last day or the last ten minutes of a queue, and when its history began. A leader of an earlier version gives ten minutes.
-    #[doc(hidden)]
-    pub async fn queue_history_since(
-        &self,
-        name: &QueueName,
-        is_day: bool,
-    ) -> Result<(QueueHistory, Option<u64>), Error> {
-        match self.queue_history_of(name, is_day).await {
-            Err(error) if error.is_lacking() => Ok((self.queue_history(name).await?, None)),
-            found => found.map(|(history, since_ms)| (history, Some(since_ms))),
-        }
-    }
-
-    /// All that can be seen of a queue.
-    pub fn show<'a>(&'a self, name: &'a QueueName) -> BoxFuture<'a, Result<QueueDetails, Error>> {
-        Box::pin(async {
-            let QueueReport { view, totals, throttles, shard, .. } = self.report(name).await?;
-            Ok(QueueDetails { view, totals, throttles, shard })
-        })
-    }
 }
 
 /// A queue's settings as the caller may see them.
 struct View {
-    settings: QueueConfig,
+    settings: QueueSettings,
     revision: u64,
 }
 
-type Declaration = Result<(QueueConfig, Declared), Error>;
+type Declaration = Result<(QueueSettings, Declared), Error>;
 
 fn keeps_changing() -> Error {
     Fault::Unavailable("the queue's settings keep changing; try again".into()).into()
 }
 
 impl Local<'_> {
-    async fn concealed(&self) -> Result<(QueueView, ExtraSettings, Balance), Fault> {
-        let (mut view, extra, balance) = self.broker.show_all(self.name).await?;
+    async fn concealed(&self) -> Result<(QueueView, Balance), Fault> {
+        let (mut view, balance) = self.broker.show_all(self.name).await?;
         view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
-        Ok((view, extra, balance))
+        Ok((view, balance))
     }
 
     async fn view(&self) -> Result<View, Fault> {
-        let (QueueView { settings: base, summary, .. }, extra, _) = self.concealed().await?;
-        Ok(View { settings: QueueConfig { base, extra }, revision: summary.revision })
+        let (QueueView { settings, summary, .. }, _) = self.concealed().await?;
+        Ok(View { settings, revision: summary.revision })
     }
 
     async fn view_if_any(&self) -> Result<Option<View>, Fault> {
@@ -164,7 +104,7 @@ impl Local<'_> {
 
     /// A token may name only queues and throttles that it covers. It may leave a throttle as another token has set it.
     /// To divert the messages of an existing queue is to publish them elsewhere.
-    async fn check_names(&self, settings: &QueueConfig) -> Result<(), Error> {
+    async fn check_names(&self, settings: &QueueSettings) -> Result<(), Error> {
         settings.dead_letter_queue.iter().try_for_each(|of| rights::check_name(self.grant, of))?;
         if settings.dead_letter_queue.is_some()
             && self.grant.has(Right::Declare)
@@ -186,7 +126,7 @@ impl Local<'_> {
     }
 
     /// What the caller does not see stays, unless the settings name something else: a dead-letter queue.
-    async fn store(&self, mut settings: QueueConfig, at: Option<u64>) -> Result<Declared, Fault> {
+    async fn store(&self, mut settings: QueueSettings, at: Option<u64>) -> Result<Declared, Fault> {
         if !self.grant.covers_all() && settings.dead_letter_queue.is_none() {
             settings.dead_letter_queue = match self.broker.show(self.name).await {
                 Ok(view) => view.settings.dead_letter_queue.filter(|of| !self.grant.covers(of)),
@@ -197,7 +137,6 @@ impl Local<'_> {
         let old_hook = self.broker.webhook(self.name);
         // Each node checks signatures itself.
         let concerns_peers = settings.webhook.as_deref() != old_hook.as_deref();
-        let settings = (settings.base, Some(settings.extra));
         let declared = self
             .broker
             .declare_with(self.name, settings, at, self.caller.principal.counted_prefix())
@@ -209,9 +148,9 @@ impl Local<'_> {
         Ok(declared)
     }
 
-    pub(super) async fn declare_config(
+    pub(super) async fn declare(
         &self,
-        mut asked: QueueConfig,
+        mut asked: QueueSettings,
         named: Vec<String>,
         wanted: Option<IfMatch>,
     ) -> Declaration {
@@ -270,7 +209,7 @@ impl Local<'_> {
     }
 
     /// Says which settings differ.
-    async fn conflict(&self, asked: &QueueConfig, mut error: Error) -> Error {
+    async fn conflict(&self, asked: &QueueSettings, mut error: Error) -> Error {
         // Without them it is still a conflict.
         let Ok(view) = self.view().await else { return error };
         let (said, values) = settings::told(&settings::differences(asked, &view.settings));
@@ -280,7 +219,7 @@ impl Local<'_> {
         error
     }
 
-    pub(super) async fn change_config(&self, patch: Value, wanted: Option<IfMatch>) -> Declaration {
+    pub(super) async fn change(&self, patch: Value, wanted: Option<IfMatch>) -> Declaration {
         for _ in 0..TRIES {
             let view = self.view().await?;
             let at = self.revision(wanted.as_ref(), Some(&view))?;
@@ -295,12 +234,11 @@ impl Local<'_> {
         Err(keeps_changing())
     }
 
-    pub(super) async fn report(&self) -> Result<QueueReport, Error> {
-        let (view, extra, balance) = self.concealed().await?;
+    pub(super) async fn show(&self) -> Result<QueueReport, Error> {
+        let (view, balance) = self.concealed().await?;
         Ok(QueueReport {
             balance: view.summary.trouble.is_none().then_some(balance),
             view,
-            extra,
             totals: self.broker.totals_of(self.name)?,
             throttles: self.broker.queue_throttles(self.name).await?,
             shard: self.broker.cluster().and_then(|_| self.broker.known_shard(self.name)),
@@ -347,14 +285,6 @@ impl Local<'_> {
         Err(keeps_changing())
     }
 
-    pub(super) async fn pause(&self, is_paused: bool) -> Result<Paused, Error> {
-        Ok(self.broker.pause(self.name, is_paused).await?)
-    }
-
-    pub(super) async fn reconcile(&self, action: Reconcile) -> Result<Balance, Error> {
-        Ok(self.broker.reconcile(self.name, action).await?)
-    }
-
     pub(super) async fn explain(&self) -> Result<Explained, Error> {
         // Only a survey finds out whether the queue falls behind.
         let (_, refusals) = tokio::join!(self.broker.survey(), self.caller.refusals());
@@ -364,18 +294,7 @@ impl Local<'_> {
         Ok(explained)
     }
 
-    pub(super) async fn consumers(&self) -> Result<Vec<Consumer>, Error> {
-        Ok(self.broker.consumers(self.name).await?)
-    }
-
-    pub(super) async fn queue_history(&self) -> Result<QueueHistory, Error> {
-        Ok(self.queue_history_of(false).await?.0)
-    }
-
-    pub(super) async fn queue_history_of(
-        &self,
-        is_day: bool,
-    ) -> Result<(QueueHistory, u64), Error> {
+    pub(super) async fn queue_history(&self, is_day: bool) -> Result<(QueueHistory, u64), Error> {
         let (history, refusals) =
             tokio::join!(self.broker.history(self.name, is_day), self.caller.refusals());
         let (mut history, since_ms) = history?;

@@ -1,12 +1,12 @@
 //! Counts refused publishes: each message once, by reason, wherever it was refused.
 
-use super::{Budget, Error, lock};
+use super::{Budget, Error};
 use crate::api::FaultKind;
 use crate::tree::CollectTree;
+use parking_lot::Mutex;
 use plimsoll::LimitReason;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A data directory, of refusals for its disk, else nothing; and the reason.
@@ -23,12 +23,12 @@ impl Refused {
         let device = || error.details.as_deref()?.get("device").and_then(Value::as_str);
         let device = device().filter(|_| refusal.reason == LimitReason::Disk.name());
         let cause = (device.map(str::to_owned), refusal.reason);
-        *lock(&self.0).entry(cause).or_default() += 1;
+        *self.0.lock().entry(cause).or_default() += 1;
     }
 
     /// With those that the budget has refused before their bodies were read.
     pub(super) fn total(&self, budget: &Budget) -> u64 {
-        lock(&self.0).values().sum::<u64>() + budget.refused.load(Relaxed)
+        self.0.lock().values().sum::<u64>() + budget.refused.load(Relaxed)
     }
 
     /// All counts, with a zero for what did not happen yet.
@@ -42,7 +42,7 @@ impl Refused {
         let others = [LimitReason::Memory, LimitReason::QueueFull].map(LimitReason::name);
         let others = others.into_iter().chain([FaultKind::RateLimited.code()]);
         counts.extend(others.map(|reason| ((None, reason), 0)));
-        counts.extend(lock(&self.0).clone());
+        counts.extend(self.0.lock().clone());
         *counts.entry((None, LimitReason::Memory.name())).or_default() +=
             budget.refused.load(Relaxed);
         counts

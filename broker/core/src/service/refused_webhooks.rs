@@ -1,7 +1,7 @@
 //! The webhooks that this node has refused lately. Their senders are not the operator's programs, so nobody else would tell of them.
 
+use super::Service;
 use super::lately::{Refusing, WEBHOOK, without_hint};
-use super::{Service, lock};
 use crate::api::{Waits, Webhook};
 use crate::name::QueueName;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Service {
     pub fn note_refused_webhook(&self, queue: &QueueName, status: u16, why: &str) {
         let Some(hook) = self.broker.webhook(queue) else { return };
         let (key, last_at) = ((queue.clone(), status), self.broker.time().elapsed());
-        let mut all = lock(&self.lately.webhooks);
+        let mut all = self.lately.webhooks.lock();
         let before = all.get(&key).filter(|of| of.lasts(&hook, last_at));
         let (since_ms, count) =
             before.map_or((self.wall_ms(), 1), |of| (of.since_ms, of.count + 1));
@@ -50,14 +50,14 @@ impl Service {
     }
 
     pub(super) fn forget_refused_webhooks(&self, now: Duration) {
-        lock(&self.lately.webhooks).retain(|(queue, _), of| {
+        self.lately.webhooks.lock().retain(|(queue, _), of| {
             self.broker.webhook(queue).is_some_and(|hook| of.lasts(&hook, now))
         });
     }
 
     /// Tenants take turns in it, so that one with many queues hides no other.
     pub(super) fn refused_webhooks(&self, node: &str, now: Duration) -> Vec<Refusing> {
-        let (all, mut turns) = (lock(&self.lately.webhooks), BTreeMap::new());
+        let (all, mut turns) = (self.lately.webhooks.lock(), BTreeMap::new());
         let mut turn = |of: &Entry| {
             *turns.entry(of.hook.tenant()).and_modify(|turn| *turn += 1).or_insert(0_usize)
         };

@@ -4,8 +4,7 @@ use super::caller::Local;
 use super::{Caller, Error, ErrorKind, Operation, rights};
 use crate::access::Right;
 use crate::api::{
-    Fault, FaultKind, Feature, ScheduleDefinition, ScheduleOutcome, SchedulePage,
-    ScheduleSelection, ScheduleView, Seq,
+    Fault, FaultKind, ScheduleDefinition, SchedulePage, ScheduleSelection, ScheduleView, Seq,
 };
 use crate::broker::Shown;
 use crate::name::QueueName;
@@ -19,31 +18,6 @@ const PAGE_MAX: usize = 1_000;
 const SEPARATOR: char = '\n';
 
 impl Caller {
-    /// As [`Caller::run_schedule`], and says whether a unique key has dropped the message.
-    #[doc(hidden)]
-    pub async fn run_schedule_now(
-        &self,
-        queue: &QueueName,
-        name: QueueName,
-    ) -> Result<Option<ScheduleOutcome>, Error> {
-        let ran = match self.run_schedule_once(queue, name.clone()).await {
-            Err(error) if error.is_lacking() => {
-                self.run_schedule(queue, name).await?.map(|seq| (seq, false))
-            }
-            ran => ran?,
-        };
-        Ok(ran.map(|(seq, duplicate)| ScheduleOutcome { id: seq.to_string(), duplicate }))
-    }
-
-    /// To be asked before the other calls about one schedule: a leader of an earlier version would not know them.
-    ///
-    /// # Errors
-    /// Not all nodes of the cluster are upgraded.
-    pub async fn check_schedules(&self) -> Result<(), Error> {
-        self.check_serving(Operation::Identify).await?;
-        Ok(self.broker().check_upgraded(Feature::Schedules, "schedules work").await?)
-    }
-
     /// A page of the schedules of one queue, or of all queues whose names have a prefix. `after` is from the page before.
     ///
     /// # Errors
@@ -63,7 +37,7 @@ impl Caller {
         let after = after.map(|text| cursor(text).ok_or_else(wrong)).transpose()?;
         let (own, limit) = (&self.grant().prefix, limit.clamp(1, PAGE_MAX));
         let prefix = if own.starts_with(prefix) { own } else { prefix }.to_owned();
-        if !prefix.starts_with(own) || !self.broker().has(Feature::Schedules).await {
+        if !prefix.starts_with(own) {
             return Ok(SchedulePage::default());
         }
         // One more says whether there is another page.
@@ -185,14 +159,7 @@ impl Local<'_> {
         Ok(self.broker.delete_schedule(self.name, name).await?.map(|of| self.told(of)))
     }
 
-    pub(super) async fn run_schedule(&self, name: QueueName) -> Result<Option<Seq>, Error> {
-        Ok(self.run_schedule_once(name).await?.map(|(seq, _)| seq))
-    }
-
-    pub(super) async fn run_schedule_once(
-        &self,
-        name: QueueName,
-    ) -> Result<Option<(Seq, bool)>, Error> {
+    pub(super) async fn run_schedule(&self, name: QueueName) -> Result<Option<(Seq, bool)>, Error> {
         if self.is_foreign(&name).await? {
             return Ok(None);
         }

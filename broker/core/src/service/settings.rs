@@ -1,7 +1,7 @@
 //! Changes and comparisons of a queue's settings, apart from the broker.
 
 use super::Error;
-use crate::api::{QueueConfig, merge_patch};
+use crate::api::{QueueSettings, merge_patch};
 use crate::json;
 use serde_json::{Map, Value, json};
 
@@ -42,7 +42,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
     // The merge drops each null, also one that removes an entry of an object.
     let mut alone = json!({ name: now[name] });
     merge_patch::merge(&mut alone, &json!({ name: value }));
-    let read = serde_json::from_value::<QueueConfig>(alone);
+    let read = serde_json::from_value::<QueueSettings>(alone);
     read.map(drop)
         .map_err(|error| Error::invalid(format!("{name}: {}", json::plain(&error.to_string()))))
 }
@@ -51,7 +51,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
 ///
 /// # Errors
 /// The first setting that is not known, or does not fit.
-pub(super) fn patched(now: &QueueConfig, patch: &Value) -> Result<QueueConfig, Error> {
+pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSettings, Error> {
     let Value::Object(named) = patch else {
         return Err(Error::invalid("the body must be a JSON object of settings"));
     };
@@ -60,7 +60,7 @@ pub(super) fn patched(now: &QueueConfig, patch: &Value) -> Result<QueueConfig, E
     // Merged as a whole: a setting that is an object one day is merged, too.
     let mut merged = Value::Object(std::mem::take(&mut all));
     merge_patch::merge(&mut merged, patch);
-    let settings: QueueConfig =
+    let settings: QueueSettings =
         serde_json::from_value(merged).map_err(|error| Error::invalid(error.to_string()))?;
     settings.check().map_err(|error| Error::invalid(error.to_string()))?;
     Ok(settings)
@@ -68,16 +68,16 @@ pub(super) fn patched(now: &QueueConfig, patch: &Value) -> Result<QueueConfig, E
 
 /// The newer settings that a declaration leaves out.
 pub(super) fn left_out(named: &[String]) -> Vec<String> {
-    let all = QueueConfig::default().all_fields().into_iter().map(|(name, _)| name);
+    let all = QueueSettings::default().all_fields().into_iter().map(|(name, _)| name);
     all.filter(|name| !FIRST.contains(&name.as_str()) && !named.contains(name)).collect()
 }
 
 /// A declaration that keeps these settings as the queue has them.
 pub(super) fn keeping(
-    asked: &QueueConfig,
-    now: &QueueConfig,
+    asked: &QueueSettings,
+    now: &QueueSettings,
     kept: &[String],
-) -> Result<QueueConfig, Error> {
+) -> Result<QueueSettings, Error> {
     let (mut all, now) = (asked.all_fields(), now.all_fields());
     for name in kept {
         if let Some(value) = now.get(name) {
@@ -88,7 +88,7 @@ pub(super) fn keeping(
 }
 
 /// What a queue has otherwise than it was asked for.
-pub(super) fn differences(asked: &QueueConfig, now: &QueueConfig) -> Vec<Difference> {
+pub(super) fn differences(asked: &QueueSettings, now: &QueueSettings) -> Vec<Difference> {
     let asked = asked.all_fields();
     let differs = |(name, is): (String, Value)| {
         let asked = asked.get(&name).filter(|asked| **asked != is)?.clone();
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use crate::api::{Overflow, QueueSettings};
 
-    fn mine() -> QueueConfig {
+    fn mine() -> QueueSettings {
         QueueSettings { max_attempts: 9, lease_ms: 500, ..QueueSettings::default() }.into()
     }
 
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn differences_are_told_by_name_with_both_values() {
-        let found = differences(&QueueConfig::default(), &mine());
+        let found = differences(&QueueSettings::default(), &mine());
         let (said, values) = told(&found);
         assert!(
             said.contains("max_attempts is 9, not 5")

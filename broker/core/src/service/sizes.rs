@@ -65,7 +65,7 @@ impl Caller {
             return Ok(());
         }
         let is_local = self.is_local(super::forward::Target::Queue(queue));
-        let checked = self.broker().check_large(len, self.exemptions.follow_up, is_local).await;
+        let checked = self.broker().check_large(len, self.exemptions.follow_up, is_local);
         checked
             .map_err(|fault| self.refuse(Some(queue), fault))
             .inspect_err(|error| self.note_follow_up(queue, Some(error)))

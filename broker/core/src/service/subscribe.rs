@@ -289,7 +289,7 @@ pub(super) async fn serve(
     responder: &Responder,
 ) -> io::Result<Packet> {
     let request = methods::Subscribe::take_request(&mut call)?;
-    let sink = Remote::new(caller, responder, &call);
+    let sink = Remote { caller, responder };
     let run = async { Ok(caller.subscribe(queue, request).await?.run(&sink).await) };
     let end = sink.unless_silent(run).await.unwrap_or_else(|error| Some(End::Failed(error)));
     let end = unless_deposed(match end {

@@ -1,9 +1,9 @@
 //! The open subscriptions by name, so that their clients can end them.
 
-use super::lock;
 use crate::name::QueueName;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 type Key = (QueueName, String);
@@ -26,18 +26,18 @@ pub(super) struct Listed {
 impl Subscriptions {
     pub(super) fn list(&self, queue: QueueName, name: String) -> Listed {
         let (key, (ends, end)) = ((queue, name), oneshot::channel());
-        lock(&self.0).insert(key.clone(), ends);
+        self.0.lock().insert(key.clone(), ends);
         Listed { all: self.clone(), key, end }
     }
 
     /// Asks a subscription to end. `false` if there is no such subscription.
     pub(super) fn end(&self, queue: QueueName, name: String, keep: Keep) -> bool {
-        lock(&self.0).remove(&(queue, name)).is_some_and(|end| end.send(keep).is_ok())
+        self.0.lock().remove(&(queue, name)).is_some_and(|end| end.send(keep).is_ok())
     }
 }
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        lock(&self.all.0).remove(&self.key);
+        self.all.0.lock().remove(&self.key);
     }
 }

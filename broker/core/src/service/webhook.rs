@@ -5,8 +5,7 @@ use super::{Caller, Error, ErrorKind, Hold, Operation, Refusal, Service};
 use crate::access::webhook::{Headers, Signed, is_probe, signing_headers, verify};
 use crate::access::{Digest, Grant, Right, network_of};
 use crate::api::{
-    Fault, FaultKind, Feature, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook, WebhookSender,
-    WebhookSetter,
+    Fault, FaultKind, NewMessage, PAYLOAD_MAX, QueueSettings, Webhook, WebhookSender, WebhookSetter,
 };
 use crate::name::QueueName;
 use crate::task::spawn_blocking;
@@ -137,7 +136,7 @@ impl Unverified<'_> {
 
 impl Local<'_> {
     /// Completes a webhook that is about to be stored. Whoever sets or changes one can publish through it, and so pays for it.
-    pub(super) async fn complete_webhook(&self, settings: &mut QueueConfig) -> Result<(), Error> {
+    pub(super) async fn complete_webhook(&self, settings: &mut QueueSettings) -> Result<(), Error> {
         let (Some(hook), old) = (&mut settings.webhook, self.broker.webhook(self.name)) else {
             return Ok(());
         };
@@ -152,8 +151,7 @@ impl Local<'_> {
         let Grant { tenant, tier, .. } = self.grant.clone();
         // An operator who changes a tenant's secret does not take its bill over.
         let is_operator = self.grant.has(Right::Admin) && tenant.is_none() && tier.is_none();
-        let can_store = self.broker.has(Feature::WebhookOptions).await;
-        if let Some(digest) = self.caller.principal.digest.filter(|_| can_store && !is_operator) {
+        if let Some(digest) = self.caller.principal.digest.filter(|_| !is_operator) {
             hook.set_by = Some(WebhookSetter { token: digest.number(), tenant, tier });
         }
         Ok(())

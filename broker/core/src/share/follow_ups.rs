@@ -4,11 +4,11 @@
 //! has grown by less than what is left of that quarter. So a job that enqueues without end always leaves room for other tenants. Dead
 //! letters and replication keep the last quarter.
 
-use crate::task::lock;
+use parking_lot::Mutex;
 use plimsoll::{Level, Node, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// How many more bytes of follow-ups a disk takes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -91,11 +91,11 @@ pub(crate) struct Growth(Mutex<BTreeMap<Backlog, u64>>);
 
 impl Growth {
     pub(crate) fn bytes(&self, backlog: &Backlog) -> u64 {
-        lock(&self.0).get(backlog).copied().unwrap_or(0)
+        self.0.lock().get(backlog).copied().unwrap_or(0)
     }
 
     fn subtract(&self, backlog: &Backlog, bytes: u64) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if let Some((backlog, grown)) = all.remove_entry(backlog).filter(|entry| entry.1 > bytes) {
             all.insert(backlog, grown - bytes);
         }
@@ -117,7 +117,7 @@ impl QueueGrowth {
     }
 
     pub(crate) fn add(&mut self, backlog: Backlog, bytes: u64) {
-        *lock(&self.all.0).entry(backlog.clone()).or_default() += bytes;
+        *self.all.0.lock().entry(backlog.clone()).or_default() += bytes;
         *self.parts.entry(backlog).or_default() += bytes;
     }
 
@@ -178,6 +178,6 @@ mod tests {
         }
         assert_eq!([all.bytes(&endless), all.bytes(&steady)], [1_007, 0]);
         drop((shared, own));
-        assert!(lock(&all.0).is_empty());
+        assert!(all.0.lock().is_empty());
     }
 }

@@ -1,9 +1,9 @@
 //! An amount that tenants share, such as bytes of memory. None of them can use it up.
 
 use super::{MemoryAccount, Use, room};
-use crate::task::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -74,7 +74,7 @@ struct InLine<'a>(&'a Pool, &'a Tenant, u64);
 
 impl Drop for InLine<'_> {
     fn drop(&mut self) {
-        let (Self(pool, tenant, arrival), mut state) = (&*self, lock(&self.0.state));
+        let (Self(pool, tenant, arrival), mut state) = (&*self, self.0.state.lock());
         let line = state.waiting.get_mut(*tenant);
         if line.is_some_and(|line| line.remove(arrival).is_some() && line.is_empty()) {
             state.waiting.remove(*tenant);
@@ -110,7 +110,7 @@ impl Pool {
     }
 
     pub fn room(&self, tenant: &Tenant) -> u64 {
-        lock(&self.state).room(tenant)
+        self.state.lock().room(tenant)
     }
 
     /// The same, or what the account leaves if that is less.
@@ -177,7 +177,7 @@ impl Pool {
 
     /// Adds to what was taken of this pool, unless that would have to wait.
     pub(crate) fn try_add(&self, taken: &mut Taken, amount: u64) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_behind = self.oversize == Oversize::Waits
             && !state.waiting.is_empty()
             && (state.waiting.contains_key(&taken.tenant) || self.next(&state).is_some());
@@ -200,7 +200,7 @@ impl Pool {
     async fn wait(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Taken {
         let (wake, mut taken) = (Arc::new(Notify::new()), self.nothing(tenant));
         let line = {
-            let state = &mut *lock(&self.state);
+            let state = &mut *self.state.lock();
             state.arrivals += 1;
             let waiter = Waiter { amount, wake: Arc::clone(&wake) };
             state.waiting.entry(tenant.clone()).or_default().insert(state.arrivals, waiter);
@@ -208,7 +208,7 @@ impl Pool {
         };
         loop {
             let is_next = {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 let is_next = self.next(&state).is_some_and(|(arrival, _)| *arrival == line.2);
                 if !is_next {
                     self.wake_next(&state);
@@ -237,7 +237,7 @@ impl Taken {
 
     /// Whether others wait for its pool.
     pub(crate) fn is_awaited(&self) -> bool {
-        !lock(&self.pool.state).waiting.is_empty()
+        !self.pool.state.lock().waiting.is_empty()
     }
 
     fn split_off(&mut self, counted: u64, amount: u64) -> Self {
@@ -264,7 +264,7 @@ impl Drop for Taken {
         if self.counted == 0 {
             return;
         }
-        let mut state = lock(&self.pool.state);
+        let mut state = self.pool.state.lock();
         state.free += self.counted;
         if let Some(tenant) = &self.tenant
             && let Some(used) = state.used.get_mut(tenant)
@@ -291,7 +291,7 @@ mod tests {
                 .map(|tenant| Vec::from_iter(std::iter::from_fn(|| pool.try_take(&tenant, 1))));
             assert_eq!(all.each_ref().map(Vec::len), [48, 12, 4]);
         }
-        assert!(lock(&pool.state).used.is_empty());
+        assert!(pool.state.lock().used.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -306,7 +306,7 @@ mod tests {
         assert!(pool.try_take(&c, 1).is_none());
         drop((second, first));
         assert_eq!(large.await.amount(), 60);
-        assert_eq!((pool.room(&None), lock(&pool.state).waiting.len()), (64, 0));
+        assert_eq!((pool.room(&None), pool.state.lock().waiting.len()), (64, 0));
     }
 
     #[tokio::test(start_paused = true)]

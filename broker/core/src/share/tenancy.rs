@@ -1,9 +1,9 @@
 //! What the stored tokens say about tenants, for work that has no caller.
 
-use crate::task::lock;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Who pays for a publish.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,9 +43,9 @@ pub(crate) struct Tenancy {
 
 impl Tenancy {
     pub(crate) fn add(&self, token: TokenKey, who: Option<Who>, prefix: &str) {
-        lock(&self.tiers).extend(who.and_then(|of| Some(((of.account, token), of.tier?))));
+        self.tiers.lock().extend(who.and_then(|of| Some(((of.account, token), of.tier?))));
         if !prefix.is_empty() {
-            lock(&self.prefixes).entry(prefix.to_owned()).or_default().insert(token);
+            self.prefixes.lock().entry(prefix.to_owned()).or_default().insert(token);
         }
     }
 
@@ -57,31 +57,31 @@ impl Tenancy {
         prefix: &str,
         may_take: bool,
     ) {
-        lock(&self.tenants).insert((prefix.into(), token), tenant);
+        self.tenants.lock().insert((prefix.into(), token), tenant);
         if may_take {
-            lock(&self.prefixes).entry(prefix.to_owned()).or_default().insert(token);
+            self.prefixes.lock().entry(prefix.to_owned()).or_default().insert(token);
         }
     }
 
     pub(crate) fn add_queue(&self, id: u64, name: &str, is_restoring: bool) {
-        lock(&self.queues).insert(id, (name.into(), is_restoring));
+        self.queues.lock().insert(id, (name.into(), is_restoring));
     }
 
     pub(crate) fn remove_queue(&self, id: u64) {
-        lock(&self.queues).remove(&id);
+        self.queues.lock().remove(&id);
     }
 
     pub(crate) fn expect_prefixes(&self, mut prefixes: Vec<String>) {
         prefixes.sort_unstable();
-        *lock(&self.expected) = prefixes;
+        *self.expected.lock() = prefixes;
     }
 
     pub(crate) fn remove(&self, token: TokenKey, who: Option<Who>, prefix: &str) {
-        lock(&self.tenants).remove(&(prefix.into(), token));
+        self.tenants.lock().remove(&(prefix.into(), token));
         if let Some(who) = who {
-            lock(&self.tiers).remove(&(who.account, token));
+            self.tiers.lock().remove(&(who.account, token));
         }
-        let mut prefixes = lock(&self.prefixes);
+        let mut prefixes = self.prefixes.lock();
         if prefixes.get_mut(prefix).is_some_and(|of| of.remove(&token) && of.is_empty()) {
             prefixes.remove(prefix);
         }
@@ -90,17 +90,17 @@ impl Tenancy {
     /// The same account with the tier of its newest token, if any names one.
     pub(crate) fn current(&self, Who { account, tier }: Who) -> Who {
         let own = (Arc::clone(&account), (0, 0))..=(Arc::clone(&account), (u64::MAX, u64::MAX));
-        let newest = lock(&self.tiers).range(own).next_back().map(|(_, tier)| Arc::clone(tier));
+        let newest = self.tiers.lock().range(own).next_back().map(|(_, tier)| Arc::clone(tier));
         Who { account, tier: newest.or(tier) }
     }
 
     pub(crate) fn is_used(&self) -> bool {
-        !lock(&self.prefixes).is_empty() || !lock(&self.tenants).is_empty()
+        !self.prefixes.lock().is_empty() || !self.tenants.lock().is_empty()
     }
 
     /// Whether tokens of several tenants cover a queue.
     pub(crate) fn is_shared(&self, name: &str) -> bool {
-        let tenants = lock(&self.tenants);
+        let tenants = self.tenants.lock();
         let mut all = super::prefixes(name).flat_map(|prefix| {
             tenants.range((Arc::from(prefix), (0, 0))..=(Arc::from(prefix), (u64::MAX, u64::MAX)))
         });
@@ -119,7 +119,7 @@ impl Tenancy {
 
     /// The shortest prefix of a token that covers a name. It is empty for the other names, if tenants with and without one compete.
     pub(crate) fn prefix_of<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let prefixes = lock(&self.prefixes);
+        let prefixes = self.prefixes.lock();
         let rest = (prefixes.len() > 1).then_some("");
         super::prefixes(name).skip(1).chain(rest).find(|of| prefixes.contains_key(*of))
     }
@@ -128,7 +128,7 @@ impl Tenancy {
     pub(crate) fn under<'a>(&self, prefix: &'a str) -> impl Fn(&str) -> bool + use<'a> {
         let mut others = Vec::<String>::new();
         if prefix.is_empty() {
-            others.extend(lock(&self.prefixes).keys().filter(|of| !of.is_empty()).cloned());
+            others.extend(self.prefixes.lock().keys().filter(|of| !of.is_empty()).cloned());
             others.dedup_by(|longer, shorter| longer.starts_with(shorter.as_str()));
         }
         move |name| {
@@ -140,12 +140,12 @@ impl Tenancy {
     /// The message's tenant, or else its queue's prefix.
     pub(crate) fn sharer<T>(&self, queue: u64, tenant: Option<T>) -> Sharer<T> {
         let by_prefix = || {
-            let (name, is_restoring) = lock(&self.queues).get(&queue).cloned().unwrap_or_default();
+            let (name, is_restoring) = self.queues.lock().get(&queue).cloned().unwrap_or_default();
             let known = self.prefix_of(&name).unwrap_or_default();
             if !is_restoring || !known.is_empty() {
                 return Sharer::Prefix(known.to_owned());
             }
-            let expected = lock(&self.expected);
+            let expected = self.expected.lock();
             let is_expected = |of: &&str| expected.binary_search_by_key(of, String::as_str).is_ok();
             // A node that has not heard of the backup's tokens takes each queue for a tenant.
             Sharer::Prefix(

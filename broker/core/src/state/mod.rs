@@ -69,14 +69,6 @@ pub use withdraw::{Departure, Stands, Stays};
 /// much longer, so that no message is delivered again while its receiver still holds it.
 pub const HANDOFF_MS: u64 = 5_000;
 
-/// The former name of [`HANDOFF_MS`].
-#[deprecated(since = "0.2.0", note = "use `HANDOFF_MS`")]
-pub const HAND_OFF_MS: u64 = HANDOFF_MS;
-
-/// The former name of [`Transfer`].
-#[deprecated(since = "0.2.0", note = "use `Transfer`")]
-pub type Moving = Transfer;
-
 /// Now, in the clock that deadlines are kept in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {

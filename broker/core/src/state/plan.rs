@@ -168,12 +168,6 @@ impl Queue {
         Some(Ready { id, attempts, bytes: tracked.bytes, first_delivered_ms, lasting })
     }
 
-    /// The last deliveries of what is ready again in a band, the oldest message first.
-    #[deprecated(since = "0.2.0", note = "use `redeliveries`")]
-    pub fn again(&self, band: Band) -> impl Iterator<Item = DeliveredItem> {
-        self.redeliveries(band)
-    }
-
     /// The last deliveries of what is ready for another one in a band, the oldest message first.
     pub fn redeliveries(&self, band: Band) -> impl Iterator<Item = DeliveredItem> {
         self.index.redeliveries.range(places(band)).filter_map(|place| {

@@ -70,19 +70,6 @@ impl Queue {
         self.relocated.places.get(&place).copied()
     }
 
-    /// The former name of [`Self::relocated_at`].
-    #[deprecated(since = "0.2.0", note = "use `relocated_at`")]
-    #[must_use]
-    pub fn aside_at(&self, place: Place) -> Option<Offset> {
-        self.relocated_at(place)
-    }
-
-    /// The former name of [`Self::kept_relocated`].
-    #[deprecated(since = "0.2.0", note = "use `kept_relocated`")]
-    pub fn kept_aside(&self) -> impl Iterator<Item = Kept> {
-        self.kept_relocated()
-    }
-
     /// Messages below a band's cursor that still stand in its log, the oldest first.
     pub fn kept(&self, band: Band) -> impl Iterator<Item = Kept> {
         let tracked = self.tracked.range(super::queue::places(band));

@@ -26,13 +26,6 @@ impl Queue {
         self.transfer.as_ref()
     }
 
-    /// The former name of [`Self::transfer`].
-    #[deprecated(since = "0.2.0", note = "use `transfer`")]
-    #[must_use]
-    pub const fn moving(&self) -> Option<&Transfer> {
-        self.transfer()
-    }
-
     /// Dead messages that can be moved, by number. One that cannot be read stays where it is.
     pub fn movable(&self) -> impl Iterator<Item = (DeliveryId, Dead)> {
         let dead = self.dead(None).filter(|dead| {

@@ -362,12 +362,6 @@ impl Queue {
         true
     }
 
-    /// The former name of [`promote`](Self::promote).
-    #[deprecated(since = "0.2.0", note = "use `promote`")]
-    pub fn ripen(&mut self, seq: Seq, place: Place, bytes: u32, expires_ms: u64) -> bool {
-        self.promote(seq, place, bytes, expires_ms)
-    }
-
     /// What of a band is ready, and was delivered before or came back otherwise: it goes before all that has its first turn.
     pub(super) fn before_turns(&self, band: Band) -> impl Iterator<Item = Place> {
         let turns = self

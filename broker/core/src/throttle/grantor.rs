@@ -5,9 +5,9 @@ use super::{History, Lender, Restore};
 use crate::api::QueueId;
 use crate::boot::{self, Time};
 use crate::event::BucketId;
-use crate::task::lock;
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 /// No call waits for a disk. A delivery that draws from no bucket takes no lock.
 #[derive(Debug)]
@@ -37,13 +37,13 @@ impl Grantor {
 
     /// [`Tokens`] must not be dropped while this is held.
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        let ledger = lock(&self.ledger);
+        let ledger = self.ledger.lock();
         self.is_used.store(true, Ordering::Relaxed);
         ledger
     }
 
     pub(crate) fn set_tenancy(&self, tenancy: Arc<crate::share::Tenancy>) {
-        lock(&self.ledger).tenancy = tenancy;
+        self.ledger.lock().tenancy = tenancy;
     }
 
     /// Why a request would be refused. Takes no token.

@@ -4,7 +4,7 @@
 mod tests;
 mod times;
 
-pub(crate) use times::{LATE_MS, Times, has_open_step};
+pub(crate) use times::{LATE_MS, Times};
 
 use crate::api::{Band, Fault, QueueId, ScheduleDefinition, Seq, is_default};
 use crate::event::{Entry, Place};
@@ -29,7 +29,7 @@ pub struct Schedule {
     /// Of the token that has set it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) tenant: Option<Arc<str>>,
-    /// Of the same token, if it had a tier or there were rates. Earlier versions cannot read it.
+    /// Of the same token, if it had a tier or there were rates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) payer: Option<Who>,
     pub(crate) progress: Progress,

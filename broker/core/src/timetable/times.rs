@@ -49,7 +49,7 @@ fn millis(time: &ZonedDateTime) -> Option<u64> {
 }
 
 /// Whether a step has no end, as in `0/5`.
-pub(crate) fn has_open_step(cron: &str) -> bool {
+fn has_open_step(cron: &str) -> bool {
     let parts = cron.split_whitespace().flat_map(|field| field.split(','));
     parts.filter_map(|part| part.split_once('/')).any(|(range, _)| !range.contains(['*', '?', '-']))
 }

@@ -5,10 +5,11 @@
 
 use super::link::Io;
 use super::watch::Peer;
+use parking_lot::{Mutex, MutexGuard};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -55,7 +56,7 @@ impl Coalescing {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes the connection out, for another protocol. HTTP/1.1 leaves no bytes waiting here.

@@ -1,7 +1,7 @@
 //! What all connections share, whether or not there is a broker yet.
 
 use super::host::Hosts;
-use super::options::{AccessOptions, HttpOptions, RateHeaders, Timers};
+use super::options::{HttpOptions, RateHeaders, Timers};
 use super::pages::Pages;
 use crate::api::Setting;
 use crate::service::{self, Connections};
@@ -19,7 +19,7 @@ pub(super) struct Common {
     pub(super) rate_headers: RateHeaders,
     pub(super) hosts: Hosts,
     pub(super) connections: Arc<Connections>,
-    pub(super) access: AccessOptions,
+    pub(super) trusted_proxies: crate::access::Proxies,
     pub(super) service: service::Options,
     pub(super) pages: Option<Pages>,
     /// Other nodes can take its requests while it starts.
@@ -36,7 +36,6 @@ pub(super) struct Common {
 impl Common {
     pub(super) fn new(
         options: &HttpOptions,
-        access: AccessOptions,
         settings: Vec<Setting>,
         pages: Option<Pages>,
         hosts: Hosts,
@@ -45,13 +44,13 @@ impl Common {
         let connections = Connections::new(options.connections, options.connections_kept);
         // Addresses may share one.
         let (all, mut seen) =
-            (access.listen.iter().filter_map(|of| of.tls.clone()), BTreeSet::new());
+            (options.addresses.iter().filter_map(|of| of.tls.clone()), BTreeSet::new());
         let service = service::Options {
             body_budget: options.body_budget,
             memory_wait: options.timers.room,
-            session: access.session,
-            failed_logins: access.failed_logins,
-            failed_login_every: access.failed_login_every,
+            session: options.session,
+            failed_logins: options.failed_logins,
+            failed_login_every: options.failed_login_every,
             certificates: all.filter(|of| seen.insert(of.name().to_owned())).collect(),
             settings,
             connections: Arc::clone(&connections),
@@ -62,7 +61,7 @@ impl Common {
             rate_headers: options.ratelimit_headers,
             hosts,
             connections,
-            access,
+            trusted_proxies: options.trusted_proxies.clone(),
             service,
             pages,
             has_other_nodes: false,

@@ -7,9 +7,9 @@ use super::error::{Code, Problem};
 use super::handlers::{self, Call};
 use super::link::Link;
 use super::options::Timers;
-use super::route::{self, Endpoint, Found};
+use super::route::{self, Found, Role};
 use super::watch::{Peer, Running};
-use super::{host, legacy, management, pages, path};
+use super::{host, management, pages, path};
 use crate::api::FaultKind;
 use crate::broker::Broker;
 use crate::service::{Budget, Error, Operation, Refusal, Service};
@@ -60,7 +60,6 @@ pub(super) struct Front {
     pub(super) common: Arc<Common>,
     /// This node's number, if it is in a cluster.
     node: Option<HeaderValue>,
-    pub(super) legacy: legacy::Pool,
 }
 
 /// Where every request arrives, before there is a broker too.
@@ -97,7 +96,6 @@ impl Entry {
             forms: Budget::charged_to(service.memory_account(), Some(8 << 20), 0),
             service,
             common: Arc::clone(&self.common),
-            legacy: legacy::Pool::default(),
         };
         // Whoever could do it twice gives itself away with the first time.
         let _ = self.front.set(Arc::new(front));
@@ -124,7 +122,6 @@ impl Entry {
         Ok(front)
     }
 
-    /// The same for other nodes, which need no catalogue.
     async fn opened(&self) -> Result<&Arc<Front>, Problem> {
         // Before the look: what comes after it is not missed.
         let opened = self.opened.notified();
@@ -157,9 +154,7 @@ impl Entry {
     ) -> Response<AnswerBody> {
         let multiplexed = request.version() >= Version::HTTP_2;
         let running = peer.request(multiplexed);
-        let passed_on = request.headers().get(REQUEST_ID).filter(|_| link.is_legacy_node);
-        let passed_on = passed_on.and_then(|id| id.to_str().ok());
-        let id = passed_on.map_or_else(|| self.common.request_id(), str::to_owned);
+        let id = self.common.request_id();
         let (parts, body) = request.into_parts();
         let mut body = Sent::new(Either::Left(body));
         let work = AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind();
@@ -179,10 +174,8 @@ impl Entry {
                 "a request failed"
             );
         }
-        // Another node sends its whole body before it reads the answer.
-        let drains_all = multiplexed || link.is_legacy_node;
         let kept =
-            !slow && body::drain(&mut body, &parts.headers, drains_all, &self.common.timers).await;
+            !slow && body::drain(&mut body, &parts.headers, multiplexed, &self.common.timers).await;
         if !kept && !multiplexed {
             answer = answer.with(CONNECTION, "close");
             peer.linger();
@@ -213,9 +206,6 @@ impl Entry {
         id: &str,
     ) -> Result<Answer, Problem> {
         let path = parts.uri.path();
-        if link.is_legacy_node && path.starts_with(legacy::NODE_PATHS) {
-            return Box::pin(legacy::answer(self.opened().await?, path)).await;
-        }
         if let Some(intended) = parts.headers.get(INTENDED_PATH) {
             path::check_intended(path, intended.as_bytes())?;
         }
@@ -223,7 +213,6 @@ impl Entry {
         let asked = host::asked(parts)?;
         // Health checks come by any name, and by none.
         if !matches!(&found, Found::Route(route, _) if route.endpoint.is_probed())
-            && !link.is_legacy_node
             && !asked.as_ref().is_some_and(|asked| link.answers_to(asked.host()))
         {
             self.common.hosts.check(asked.as_ref()).inspect_err(|problem| {
@@ -260,44 +249,42 @@ impl Entry {
                 return Err(Problem::new(Code::NotFound, message));
             }
         };
+        let role = route.endpoint.role;
         // A browser lets any page read a WebSocket (RFC 6455, 10.2), so it needs the check of a change.
-        let method =
-            if route.endpoint == Endpoint::EventSocket { &Method::POST } else { &parts.method };
+        let method = if role == Role::Socket { &Method::POST } else { &parts.method };
         host::check_origin(method, &parts.headers, asked.as_ref())?;
         let queue = named.queue.map(path::queue_name).transpose()?;
         let message = named.id.map(path::message).transpose()?;
         // Health checks tell how it is now.
         if route.endpoint.is_probed() {
-            if route.endpoint == Endpoint::Index
-                && self.common.pages.is_some()
-                && pages::are_wanted(parts)
-            {
+            if role == Role::Index && self.common.pages.is_some() && pages::are_wanted(parts) {
                 return Ok(pages::redirect(parts));
             }
-            if let Some(front) = self.front.get().filter(|_| route.endpoint == Endpoint::Ready) {
+            if let Some(front) = self.front.get().filter(|_| role == Role::Ready) {
                 front.service.check_readiness_probe()?;
             }
             return handlers::probe(route, &self.common, self.front.get().is_some());
         }
         let front = match self.front.get() {
-            Some(front) if front.can_answer(route.endpoint, parts) => front,
+            Some(front) if front.can_answer(role, parts) => front,
             // A proxy without health checks can then try the next node at once.
             _ if self.common.has_other_nodes && parts.headers.contains_key("x-forwarded-for") => {
                 return Err(Error::starting().into());
             }
             _ => Box::pin(self.started()).await?,
         };
-        if let Some(queue) = queue.as_ref().filter(|_| route.endpoint == Endpoint::Webhook) {
+        if let Some(queue) = queue.as_ref().filter(|_| role == Role::Webhook) {
             return Box::pin(handlers::webhook::take((front, peer, link), queue, parts, body))
                 .await;
         }
         let caller = &front.login(link, parts).await?;
-        let operation = handlers::operation(route.endpoint);
+        let operation = route.endpoint.operation;
         link.seat.leave_as(caller, operation == Operation::Publish)?;
         // Before a body is read.
         caller.check(operation, queue.as_ref())?;
         let throttle = named.throttle.map(|name| path::name("throttle", name)).transpose()?;
         let token = named.token;
+        let fields = &handlers::query(route, parts.uri.query().unwrap_or_default())?;
         let call = Call {
             front,
             peer,
@@ -306,6 +293,7 @@ impl Entry {
             parts,
             body,
             route,
+            fields,
             queue,
             message,
             token,
@@ -320,12 +308,9 @@ impl Entry {
     }
 }
 
-async fn in_cluster(mut call: Call<'_>) -> Result<Answer, Problem> {
+async fn in_cluster(call: Call<'_>) -> Result<Answer, Problem> {
     let caller = call.caller;
-    let mut given = match legacy::forward(&mut call).await? {
-        Some(answer) => Ok(answer),
-        None => handlers::handle(call).await,
-    };
+    let mut given = handlers::handle(call).await;
     if let Some(node) = caller.forwarded_to() {
         match &mut given {
             Ok(answer) => answer.headers.insert(OWNER, node.into()),

@@ -4,8 +4,8 @@ use super::error::{Code, Problem};
 use super::front::Front;
 use super::link::Link;
 use super::pages::FromPage;
-use super::route::Endpoint;
-use super::{host, legacy, websocket};
+use super::route::Role;
+use super::{host, websocket};
 use crate::service::{Address, Caller, Credentials};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -62,17 +62,14 @@ fn no_token() -> Problem {
 
 impl Front {
     /// Whether a request need not wait for the start. An operator can see why a node does not get that far.
-    pub(super) fn can_answer(&self, endpoint: Endpoint, parts: &Parts) -> bool {
+    pub(super) fn can_answer(&self, role: Role, parts: &Parts) -> bool {
         self.service.has_started()
-            || matches!(endpoint, Endpoint::Cluster | Endpoint::Metrics)
+            || role == Role::Diagnosis
                 && bearer(parts).is_some_and(|token| self.service.is_admin_token(token))
     }
 
     /// Who asks.
     pub(super) async fn login(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
-        if link.is_legacy_node {
-            return legacy::login(&self.service, parts).ok_or_else(no_token);
-        }
         let address = self.address(link, parts);
         let caller = if address.is_loopback {
             self.service.login(Credentials::None, address)
@@ -135,7 +132,7 @@ impl Front {
     }
 
     pub(super) fn client(&self, link: &Link, parts: &Parts) -> IpAddr {
-        let proxies = &self.common.access.trusted_proxies;
+        let proxies = &self.common.trusted_proxies;
         if !proxies.trusts(link.remote) {
             return link.remote.to_canonical();
         }
@@ -147,7 +144,7 @@ impl Front {
     fn is_secure(&self, link: &Link, parts: &Parts) -> bool {
         let line = parts.headers.get_all("x-forwarded-proto").iter().next_back();
         match line.and_then(|line| line.as_bytes().rsplit(|byte| *byte == b',').next()) {
-            Some(scheme) if self.common.access.trusted_proxies.trusts(link.remote) => {
+            Some(scheme) if self.common.trusted_proxies.trusts(link.remote) => {
                 // Traefik says `wss` in the handshake of a WebSocket.
                 ["https", "wss"]
                     .iter()

@@ -7,9 +7,10 @@ use super::socket::Socket;
 use super::watch::Peer;
 use crate::service::Seat;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -28,8 +29,6 @@ pub(super) struct Link {
     pub(super) local: IpAddr,
     pub(super) seat: Seat,
     pub(super) upgrade: Upgrade,
-    /// It comes from a [node without RPC](super::legacy), which has checked its requests.
-    pub(super) is_legacy_node: bool,
 }
 
 impl Link {
@@ -79,11 +78,11 @@ impl Upgrade {
         work: impl FnOnce(Way) -> F + Send + 'static,
     ) {
         let work: Work = Box::new(|way| Box::pin(work(way)));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
+        *self.0.lock() = Some(work);
     }
 
     pub(super) async fn run(&self, way: Way) {
-        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let work = self.0.lock().take();
         if let Some(work) = work {
             work(way).await;
         }

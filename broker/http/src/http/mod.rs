@@ -18,7 +18,6 @@ mod gate;
 mod handlers;
 mod host;
 mod large;
-mod legacy;
 mod link;
 mod management;
 #[allow(missing_docs, reason = "public only as `responses`")]
@@ -44,7 +43,7 @@ mod websocket;
 #[allow(missing_docs, reason = "public only as `responses`")]
 mod wire;
 
-pub use options::{AccessOptions, HttpOptions, Listen, RateHeaders, Timers};
+pub use options::{HttpOptions, Listen, RateHeaders, Timers};
 pub use pages::{Api, Reply};
 pub use server::{ListenError, Listener, Server, Starting};
 #[doc(hidden)]

@@ -76,7 +76,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let path = IN_PATH.iter().filter(|field| route.path.contains(&format!("{{{}}}", field.name)));
     let path = path.map(|field| parameter(field, "path"));
     let query = route.query.iter().map(|field| parameter(field, "query"));
-    let is_webhook = route.endpoint == super::route::Endpoint::Webhook;
+    let is_webhook = route.endpoint.role == super::route::Role::Webhook;
     let condition = (route.changes() && !is_webhook).then_some(&IF_MATCH);
     let sent = route.headers.iter().chain(condition).map(|field| parameter(field, "header"));
     let parameters: Vec<Value> = path.chain(query).chain(sent).collect();
@@ -97,7 +97,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let answers: Map<String, Value> =
         answers.into_iter().map(|(status, answer)| (status.to_string(), answer)).collect();
     let mut operation = json!({
-        "operationId": format!("{:?}", route.endpoint),
+        "operationId": route.endpoint.name,
         "summary": route.summary,
         "parameters": parameters,
         "responses": answers,
@@ -186,14 +186,7 @@ pub(super) fn document() -> Value {
             (code.name().to_owned(), of)
         })
         .collect();
-    let mut schemas = schemas.take_definitions(true);
-    // Generated clients may use the names that these were released with.
-    for (released, now) in
-        [("Counts", "KnownCounts"), ("QueueLineOfSettled", "QueueLineOfSettled2")]
-    {
-        schemas
-            .insert(released.to_owned(), json!({ "$ref": format!("#/components/schemas/{now}") }));
-    }
+    let schemas = schemas.take_definitions(true);
     json!({
         "openapi": "3.1.0",
         "info": {

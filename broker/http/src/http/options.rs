@@ -9,8 +9,10 @@ use std::time::Duration;
 /// Settings of the front. The defaults are what `plimsoll serve` runs with.
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
-    /// A loopback address, unless [`AccessOptions::listen`] names others. Port 0 takes any that is free.
+    /// A loopback address, unless [`addresses`](Self::addresses) names others. Port 0 takes any that is free.
     pub listen: SocketAddr,
+    /// Addresses in place of that one. Beyond loopback requests need a token, even if there is none yet.
+    pub addresses: Vec<Listen>,
     /// Names under which it is reached beside loopback ones and the address itself; compared without regard to case.
     pub hosts: Vec<String>,
     /// The most connections at once; more are told 503 and closed.
@@ -27,6 +29,14 @@ pub struct HttpOptions {
     pub timers: Timers,
     /// Which headers tell a tenant its budget.
     pub ratelimit_headers: RateHeaders,
+    /// Whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    pub trusted_proxies: Proxies,
+    /// How long a browser's session lasts.
+    pub session: Duration,
+    /// How many logins of an address may fail at once.
+    pub failed_logins: u32,
+    /// After so long one more may fail.
+    pub failed_login_every: Duration,
 }
 
 /// Which headers tell a tenant its budget.
@@ -89,34 +99,6 @@ impl Listen {
     }
 }
 
-/// How other machines reach the front.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct AccessOptions {
-    /// The addresses; [`HttpOptions::listen`] if there is none. Beyond loopback requests need a token, even if there is none yet.
-    pub listen: Vec<Listen>,
-    /// Whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
-    pub trusted_proxies: Proxies,
-    /// How long a browser's session lasts.
-    pub session: Duration,
-    /// How many logins of an address may fail at once.
-    pub failed_logins: u32,
-    /// After so long one more may fail.
-    pub failed_login_every: Duration,
-}
-
-impl Default for AccessOptions {
-    fn default() -> Self {
-        Self {
-            listen: Vec::new(),
-            trusted_proxies: Proxies::default(),
-            session: Duration::from_secs(12 * 60 * 60),
-            failed_logins: 10,
-            failed_login_every: Duration::from_secs(6),
-        }
-    }
-}
-
 /// How long things may take on a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Timers {
@@ -148,6 +130,7 @@ impl HttpOptions {
     pub fn new(listen: SocketAddr) -> Self {
         Self {
             listen,
+            addresses: Vec::new(),
             hosts: Vec::new(),
             connections: 4_096,
             connections_kept: 256,
@@ -155,6 +138,10 @@ impl HttpOptions {
             body_budget: None,
             timers: Timers::default(),
             ratelimit_headers: RateHeaders::default(),
+            trusted_proxies: Proxies::default(),
+            session: Duration::from_secs(12 * 60 * 60),
+            failed_logins: 10,
+            failed_login_every: Duration::from_secs(6),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::watch::Peer;
 use crate::api::RateLimit;
 use crate::service::{Allowance, RateBudget};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The largest integer of a structured field (RFC 9651, 3.3.1).
@@ -150,7 +150,7 @@ pub(super) fn tell(
     given: &mut Result<Answer, Problem>,
 ) {
     let Some(budget) = budget else { return };
-    let mut last = peer.rates.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = peer.rates.lock();
     let last = last.get_or_insert_default();
     match given {
         Ok(answer) if answer.status.is_success() || budget.refused.is_some() => {

@@ -14,7 +14,10 @@ mod table;
 mod webhook;
 
 use super::error::Code;
+use super::handlers::{Call, Given};
 use super::path;
+use crate::service::Operation;
+use futures_util::future::BoxFuture;
 use http::Method;
 
 #[cfg_attr(
@@ -47,105 +50,44 @@ impl RouteMethod {
 }
 
 /// What answers a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Endpoint {
+    /// Its `operationId`.
+    pub(super) name: &'static str,
+    pub(super) operation: Operation,
+    pub(super) handler: for<'a> fn(&'a mut Call<'_>) -> BoxFuture<'a, Given>,
+    pub(super) role: Role,
+}
+
+/// What sets a route apart before its handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Endpoint {
+pub(super) enum Role {
+    Plain,
     Index,
     Health,
     Ready,
-    Metrics,
-    OpenApi,
-    Queues,
-    Declare,
-    Change,
-    Show,
-    Delete,
-    Publish,
-    PublishToQueues,
-    Connection,
+    /// An admin gets an answer while the node starts.
+    Diagnosis,
+    /// It has a signature in place of a login.
     Webhook,
-    Peek,
-    Message,
-    Cancel,
-    Receive,
-    Stream,
-    EndStream,
-    Ack,
-    AckInQueues,
-    Nack,
-    Reject,
-    Extend,
-    Dead,
-    PeekDead,
-    DeadGroups,
-    Search,
-    RunNow,
-    Trace,
-    Redrive,
-    Purge,
-    Reconcile,
-    Pause,
-    Resume,
-    Explain,
-    Consumers,
-    QueueHistory,
-    Outcome,
-    Finished,
-    Jobs,
-    JobHistory,
-    Workers,
-    Events,
-    EventSocket,
-    History,
-    DeclareThrottles,
+    /// It opens a WebSocket.
+    Socket,
+    Publish,
+    /// It reads a page of messages, which counts towards the rate.
+    Page,
+    /// It may declare throttles.
     Throttles,
-    Throttle,
-    Bucket,
-    Hold,
-    Schedules,
-    QueueSchedules,
-    Schedule,
-    SetSchedule,
-    DeleteSchedule,
-    PauseSchedule,
-    ResumeSchedule,
-    RunSchedule,
-    AmqpConnections,
-    Routing,
-    AddRouting,
-    RemoveRouting,
-    Node,
-    Cluster,
-    Drain,
-    Activate,
-    Leave,
-    MoveCopy,
-    Backup,
-    CheckRestore,
-    Restore,
-    FinishRestore,
-    AbortRestore,
-    Limits,
-    SetLimits,
-    Rates,
-    SetRates,
-    Budget,
-    Tenants,
-    Attention,
-    Audit,
+    /// It checks `If-Match` itself, at the moment of its change.
     Settings,
-    Tokens,
-    CreateToken,
-    RevokeToken,
-    Session,
-    LogIn,
-    LogOut,
+    /// A field of its query may come several times.
+    Bucket,
 }
 
 impl Endpoint {
     /// Load balancers look here, by `OPTIONS` and without `Host` too: HAProxy's `option httpchk` asks `OPTIONS / HTTP/1.0`
     /// where it is not told otherwise.
     pub(super) const fn is_probed(self) -> bool {
-        matches!(self, Self::Index | Self::Health | Self::Ready)
+        matches!(self.role, Role::Index | Role::Health | Role::Ready)
     }
 }
 
@@ -260,15 +202,11 @@ impl Route {
 
     /// What it costs of a tenant's budget, if anything.
     pub(super) const fn cost(&self) -> Option<&'static str> {
-        match self.endpoint {
-            Endpoint::Publish | Endpoint::PublishToQueues => {
+        match self.endpoint.role {
+            Role::Publish => {
                 Some("For each message, 1 per 16 KiB, rounded up. A repeat of a known key costs 1.")
             }
-            Endpoint::Peek
-            | Endpoint::Dead
-            | Endpoint::PeekDead
-            | Endpoint::Search
-            | Endpoint::DeadGroups => Some("10 for each request."),
+            Role::Page => Some("10 for each request."),
             _ => None,
         }
     }
@@ -297,17 +235,14 @@ impl Route {
                 [FaultKind::Name, FaultKind::NoThrottle, FaultKind::Unavailable].map(Code::Fault),
             );
         }
-        if matches!(
-            self.endpoint,
-            Endpoint::Receive | Endpoint::Stream | Endpoint::DeclareThrottles
-        ) {
+        if self.endpoint.role == Role::Throttles {
             codes.extend([FaultKind::ThrottleConflict, FaultKind::ThrottlesFull].map(Code::Fault));
         }
         codes.extend(self.cost().map(|_| Code::Fault(FaultKind::RateLimited)));
         if self.path.contains(ID) {
             codes.push(Code::Fault(FaultKind::NoMessage));
         }
-        if self.endpoint == Endpoint::EventSocket {
+        if self.endpoint.role == Role::Socket {
             codes.push(Code::ForeignOrigin);
         }
         if self.changes() {
@@ -330,7 +265,7 @@ impl Route {
 /// Looks a request up. `HEAD` is answered as `GET` is, without the body; so is `OPTIONS` where load balancers look.
 pub(super) fn find<'a>(method: &Method, path: &'a str) -> Found<'a> {
     let Some(mut segments) = path::segments(path) else { return Found::Nothing };
-    // Version 0.2.0 has schedules only below `queues`, so the clients ask there. Rights and rates go by the route, not the path.
+    // The clients of 0.4.0 ask below `queues`. Rights and rates go by the route, not the path.
     if let ["api", "v1", plural @ "queues", _, "schedules", ..] = &mut segments[..] {
         *plural = "queue";
     }
@@ -357,9 +292,9 @@ pub(super) fn find<'a>(method: &Method, path: &'a str) -> Found<'a> {
 mod tests {
     use super::*;
 
-    fn endpoint(method: Method, path: &str) -> Option<Endpoint> {
+    fn endpoint(method: Method, path: &str) -> Option<&'static str> {
         match find(&method, path) {
-            Found::Route(route, _) => Some(route.endpoint),
+            Found::Route(route, _) => Some(route.endpoint.name),
             _ => None,
         }
     }
@@ -372,10 +307,10 @@ mod tests {
     fn each_route_is_found_and_found_once() {
         for route in ROUTES {
             let path = route.path.replace(QUEUE, "a%2Fb").replace(ID, "7");
-            assert_eq!(endpoint(method(route), &path), Some(route.endpoint), "{path}");
+            assert_eq!(endpoint(method(route), &path), Some(route.endpoint.name), "{path}");
             let same = |other: &&Route| {
                 (other.method, other.path) == (route.method, route.path)
-                    || other.endpoint == route.endpoint
+                    || other.endpoint.name == route.endpoint.name
             };
             assert_eq!(ROUTES.iter().filter(same).count(), 1, "{path}");
         }
@@ -418,10 +353,15 @@ mod tests {
 
     #[test]
     fn all_routes_of_a_queue_are_below_it_and_only_schedules_have_a_plural() {
-        for route in ROUTES.iter().filter(|of| of.has_queue() && of.endpoint != Endpoint::Webhook) {
+        for route in ROUTES.iter().filter(|of| of.has_queue() && of.endpoint.role != Role::Webhook)
+        {
             let below = route.path.strip_prefix("/api/v1/queue/{queue}").expect(route.path);
             let found = endpoint(method(route), &format!("/api/v1/queues/schedules{below}"));
-            assert_eq!(found, below.starts_with("/schedules").then_some(route.endpoint), "{below}");
+            assert_eq!(
+                found,
+                below.starts_with("/schedules").then_some(route.endpoint.name),
+                "{below}"
+            );
         }
     }
 
@@ -433,9 +373,9 @@ mod tests {
         };
         assert_eq!(allow(Method::OPTIONS, "/metrics"), "GET, HEAD");
         assert_eq!(allow(Method::POST, "/healthz"), "GET, HEAD, OPTIONS");
-        assert_eq!(endpoint(Method::OPTIONS, "/healthz"), Some(Endpoint::Health));
+        assert_eq!(endpoint(Method::OPTIONS, "/healthz"), Some("Health"));
         assert_eq!(allow(Method::POST, "/api/v1/queue/x"), "PUT, PATCH, GET, HEAD, DELETE");
         assert_eq!(allow(Method::HEAD, "/api/v1/queue/x/ack"), "POST");
-        assert_eq!(endpoint(Method::HEAD, "/"), Some(Endpoint::Index));
+        assert_eq!(endpoint(Method::HEAD, "/"), Some("Index"));
     }
 }

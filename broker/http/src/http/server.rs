@@ -6,11 +6,11 @@ use super::common::Common;
 use super::front::Entry;
 use super::host::Hosts;
 use super::link::{self, Io, Link, Upgrade, Way};
-use super::options::{AccessOptions, HttpOptions, Listen, Timers};
+use super::options::{HttpOptions, Listen, Timers};
 use super::pages::{Api, Pages, Reply};
 use super::port::{BACKLOG, Port};
+use super::socket;
 use super::watch::{Peer, Verdict};
-use super::{legacy, socket};
 use crate::api::Setting;
 use crate::broker::Broker;
 use crate::service::Service;
@@ -56,7 +56,6 @@ pub enum ListenError {
 pub struct Listener {
     /// In the order of the addresses.
     sockets: Vec<Arc<TcpListener>>,
-    access: AccessOptions,
     settings: Vec<Setting>,
     pages: Option<Pages>,
     options: HttpOptions,
@@ -81,37 +80,26 @@ pub struct Server {
 }
 
 impl Listener {
-    /// Takes the address.
-    ///
-    /// # Errors
-    /// An address beyond loopback, and what the system refuses.
-    ///
-    /// # Panics
-    /// Outside of a runtime of tokio with I/O.
-    pub fn bind(options: HttpOptions) -> Result<Self, ListenError> {
-        Self::bind_with(options, AccessOptions::default())
-    }
-
-    /// Takes all addresses of `access`.
+    /// Takes all its addresses.
     ///
     /// # Errors
     /// An address beyond loopback without TLS or [`Listen::plain`], and what the system refuses.
     ///
     /// # Panics
-    /// As [`Listener::bind`].
-    pub fn bind_with(options: HttpOptions, mut access: AccessOptions) -> Result<Self, ListenError> {
-        if access.listen.is_empty() {
-            access.listen.push(Listen::new(options.listen));
+    /// Outside of a runtime of tokio with I/O.
+    pub fn bind(mut options: HttpOptions) -> Result<Self, ListenError> {
+        if options.addresses.is_empty() {
+            options.addresses.push(Listen::new(options.listen));
         }
         if let Some(open) =
-            access.listen.iter().find(|of| !of.is_loopback() && of.tls.is_none() && !of.plain)
+            options.addresses.iter().find(|of| !of.is_loopback() && of.tls.is_none() && !of.plain)
         {
             return Err(ListenError::NotLoopback(open.address));
         }
         let of_ipv4: Vec<_> =
-            access.listen.iter().map(|of| of.address).filter(SocketAddr::is_ipv4).collect();
+            options.addresses.iter().map(|of| of.address).filter(SocketAddr::is_ipv4).collect();
         let mut sockets = Vec::new();
-        for one in &mut access.listen {
+        for one in &mut options.addresses {
             let address = one.address;
             let fail = |error| ListenError::Io { address, error };
             let only_v6 = address.is_ipv6() && of_ipv4.iter().any(|of| of.port() == address.port());
@@ -119,14 +107,7 @@ impl Listener {
             one.address = socket.local_addr().map_err(fail)?;
             sockets.push(Arc::new(socket));
         }
-        Ok(Self {
-            sockets,
-            options,
-            access,
-            settings: Vec::new(),
-            pages: None,
-            has_other_nodes: false,
-        })
+        Ok(Self { sockets, options, settings: Vec::new(), pages: None, has_other_nodes: false })
     }
 
     /// Sets what `GET /api/v1/settings` shows beside the limits that are changed later.
@@ -161,7 +142,7 @@ impl Listener {
     /// All its addresses; at least one.
     #[must_use]
     pub fn addresses(&self) -> &[Listen] {
-        &self.access.listen
+        &self.options.addresses
     }
 
     /// Serves a broker that runs already, until it is stopped.
@@ -193,9 +174,9 @@ impl Listener {
     fn accept(self, broker: Option<Broker>) -> Server {
         let (stopping, stopped) = watch::channel(false);
         let address = self.address();
-        let Self { sockets, options, access, settings, pages, has_other_nodes } = self;
+        let Self { sockets, options, settings, pages, has_other_nodes } = self;
         let hosts = Hosts::new(address, &options.hosts);
-        let mut common = Common::new(&options, access, settings, pages, hosts, stopped);
+        let mut common = Common::new(&options, settings, pages, hosts, stopped);
         common.has_other_nodes = has_other_nodes;
         let entry = Arc::new(Entry::new(common));
         if let Some(broker) = broker {
@@ -204,9 +185,8 @@ impl Listener {
         let spawn = |(socket, listen)| {
             tokio::spawn(accept(socket, listen, Arc::clone(&entry), options.clone()))
         };
-        let accepting = sockets.into_iter().zip(entry.common.access.listen.clone()).map(spawn);
-        let legacy = tokio::spawn(legacy::welcome(Arc::clone(&entry), builder(&options)));
-        let tasks = accepting.chain([legacy, tokio::spawn(run(Arc::clone(&entry)))]).collect();
+        let accepting = sockets.into_iter().zip(options.addresses.clone()).map(spawn);
+        let tasks = accepting.chain([tokio::spawn(run(Arc::clone(&entry)))]).collect();
         Server { address, entry, stopping, tasks }
     }
 }
@@ -389,14 +369,8 @@ async fn accept(
         let local = stream.local_addr().unwrap_or(listen.address).ip();
         let (seat, evicted) = entry.common.connections.enter(remote.ip());
         let upgrade = Upgrade::default();
-        let link = Arc::new(Link {
-            listen: listen.clone(),
-            remote: remote.ip(),
-            local,
-            seat,
-            upgrade,
-            is_legacy_node: false,
-        });
+        let link =
+            Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local, seat, upgrade });
         let kept = are_many && !made_room;
         let (entry, builder) = (Arc::clone(&entry), Arc::clone(&builder));
         connections.spawn(async move {

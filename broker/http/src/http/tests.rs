@@ -15,14 +15,7 @@ use tokio::time::{Instant, sleep};
 fn entry(stopped: watch::Receiver<bool>) -> Arc<Entry> {
     let options = HttpOptions::default();
     let hosts = Hosts::new(options.listen, &[]);
-    Arc::new(Entry::new(Common::new(
-        &options,
-        Default::default(),
-        Vec::new(),
-        None,
-        hosts,
-        stopped,
-    )))
+    Arc::new(Entry::new(Common::new(&options, Vec::new(), None, hosts, stopped)))
 }
 
 /// Whoever waited for a health check and then published was refused.

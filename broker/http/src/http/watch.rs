@@ -2,9 +2,9 @@
 
 use super::options::Timers;
 use crate::service::Pace;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,8 +16,6 @@ const SEEN: Duration = Duration::from_micros(100);
 pub(super) struct Peer {
     /// It is one of those that are kept for everything but publishes.
     pub(super) kept: bool,
-    /// It has listed the queues as `plimsoll definitions` of 0.2.0 does.
-    pub(super) is_earlier_command: AtomicBool,
     state: Mutex<Activity>,
     /// Held by the body that waits unread on HTTP/2.
     pub(super) unread: tokio::sync::Mutex<()>,
@@ -91,7 +89,6 @@ impl Peer {
         };
         Self {
             kept,
-            is_earlier_command: AtomicBool::new(false),
             unread: tokio::sync::Mutex::default(),
             state: Mutex::new(state),
             rates: Mutex::default(),
@@ -99,7 +96,7 @@ impl Peer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Activity> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// A request's head is here.

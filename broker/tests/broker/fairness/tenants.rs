@@ -1,6 +1,7 @@
 //! Tenants take turns, and share the depth of a queue.
 
 use crate::fairness::{SOON, publish};
+use broker_tests::common;
 use broker_tests::common::{ack, message, name, receive, start, text};
 use futures_util::future::join_all;
 use plimsoll_broker::api::{KeyPart, NewMessage, QueueSettings, Verb};
@@ -64,7 +65,7 @@ async fn a_dead_message_leaves_its_share_and_a_redrive_brings_it_back() {
     assert_eq!(let_in(&broker, "failing", 10).await, 10);
     for _ in 0..10 {
         let receipt = receive(&broker, &jobs, 1, SOON).await.remove(0).receipt;
-        broker.settle(&jobs, Verb::Reject, vec![receipt]).await.unwrap();
+        common::settle(&broker, &jobs, Verb::Reject, vec![receipt], None).await.unwrap();
     }
     assert_eq!(let_in(&broker, "noisy", 30).await, 20);
     broker.redrive(&jobs, None).await.unwrap();

@@ -54,7 +54,7 @@ async fn no_limit_of_its_queue_stops_the_groups_of_a_running_job() {
 
 async fn with_prefix_bytes(max: u64) -> Scene {
     let mut scene = with_groups(json!({})).await;
-    scene.extra.prefix_bytes.insert("jobs".to_owned(), max);
+    scene.options.prefix_bytes.insert("jobs".to_owned(), max);
     scene.crash().await;
     scene
 }

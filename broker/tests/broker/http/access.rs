@@ -8,7 +8,7 @@ use plimsoll::{NewRecord, WriteClass};
 use plimsoll_broker::access::{Grant, Proxies, Right};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
 use plimsoll_broker::catalogue::{AdminChange, Record};
-use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, Listener};
+use plimsoll_broker::http::{HttpOptions, Listen, Listener};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,12 @@ const WRONG: &str = "Authorization: Bearer plim_wrong\r\n";
 
 /// Serves the same broker at another address.
 pub(crate) async fn listen(served: &mut Served, address: &str, proxy: &str) {
-    let (mut access, mut listen) =
-        (AccessOptions::default(), Listen::new(address.parse().unwrap()));
+    let (mut access, mut listen) = (HttpOptions::default(), Listen::new(address.parse().unwrap()));
     listen.plain = true;
-    access.listen = vec![listen];
+    access.addresses = vec![listen];
     access.trusted_proxies = Proxies(vec![proxy.parse().unwrap()]);
     access.failed_login_every = Duration::from_secs(3_600);
-    let server =
-        Listener::bind_with(HttpOptions::default(), access).unwrap().serve(served.broker.clone());
+    let server = Listener::bind(access).unwrap().serve(served.broker.clone());
     served.address.set_port(server.address().port());
     std::mem::replace(&mut served.server, server).stop().await;
 }

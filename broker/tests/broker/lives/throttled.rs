@@ -1,6 +1,7 @@
 //! Two queues share their throttles, and one of them is ordered. The test moves the clock, so it knows each handoff exactly.
 
 use super::options;
+use broker_tests::common;
 use broker_tests::common::sweep;
 use broker_tests::common::{ask, name, no_backoff, text};
 use broker_tests::scene::{WINDOW, each, of, overall, receipts, set};
@@ -9,7 +10,7 @@ use fastrand::Rng;
 use futures_util::StreamExt;
 use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, Seeded, What};
-use plimsoll_broker::api::{Delivery, HoldScope, QueueSettings, Receive, Verb};
+use plimsoll_broker::api::{Delivery, HoldScope, QueueSettings, Receive, Settle, Verb};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -51,11 +52,15 @@ async fn consume(
             seq: one.message.seq.0,
         }));
         let _ = match chance.u64(..10) {
-            0 => broker.settle(&of, Verb::Nack, receipts(&got.messages)).await,
-            1 => {
-                broker.nack_and_hold(&of, receipts(&got.messages), HoldScope::Key, WINDOW / 9).await
-            }
-            _ => broker.settle(&of, Verb::Ack, receipts(&got.messages)).await,
+            0 => common::settle(&broker, &of, Verb::Nack, receipts(&got.messages), None).await,
+            1 => broker
+                .settle(
+                    &of,
+                    Settle::holding(receipts(&got.messages), Some(HoldScope::Key), WINDOW / 9),
+                )
+                .await
+                .map(|settlement| settlement.results),
+            _ => common::settle(&broker, &of, Verb::Ack, receipts(&got.messages), None).await,
         };
     }
 }

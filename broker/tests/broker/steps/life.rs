@@ -2,6 +2,7 @@
 
 use crate::steps::book::{Book, Stands};
 use broker_tests::clock::Clock;
+use broker_tests::common;
 use broker_tests::common::{message, name, on_disk};
 use plimsoll::fs::sim::SimFileSystem;
 use plimsoll_broker::api::{
@@ -204,7 +205,7 @@ impl Life {
         let error = "what went wrong ".repeat(16);
         let queue = name(queue);
         let answer =
-            self.hear(self.broker.settle_with_error(&queue, verb, receipts, Some(&error))).await;
+            self.hear(common::settle(&self.broker, &queue, verb, receipts, Some(&error))).await;
         let mut book = self.book.borrow_mut();
         book.answered(names, &answer);
         if answer? != vec![Settled::Done; names.len()] {

@@ -2,6 +2,7 @@
 
 use crate::steps::book::Stands;
 use crate::steps::life::{LONG, Life, delivered, name_of, sized};
+use broker_tests::common;
 use broker_tests::common::{ask, name};
 use plimsoll_broker::api::{Fault, Overflow, QueueView, Seq, Settled, Verb};
 use std::collections::BTreeMap;
@@ -71,7 +72,8 @@ impl Life {
         }
         let receipts = self.book.borrow().receipts();
         for (one, queue, receipt) in receipts {
-            let answer = self.broker.settle(&name(&queue), Verb::Ack, vec![receipt]).await;
+            let answer =
+                common::settle(&self.broker, &name(&queue), Verb::Ack, vec![receipt], None).await;
             if let Ok([Settled::Done | Settled::Late]) = answer.as_deref() {
                 found.insert(one, Stands::Held);
             }
@@ -145,7 +147,8 @@ impl Life {
             }
             let receipts: Vec<_> = got.messages.iter().map(|one| one.receipt.clone()).collect();
             let count = receipts.len();
-            let answers = self.broker.settle(&name(queue), Verb::Ack, receipts).await?;
+            let answers =
+                common::settle(&self.broker, &name(queue), Verb::Ack, receipts, None).await?;
             if answers != vec![Settled::Done; count] {
                 self.book.borrow_mut().fault(format!("Q6: acks in {queue} are {answers:?}"));
             }

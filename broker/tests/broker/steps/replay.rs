@@ -1,5 +1,6 @@
 //! A seed replays a run: the same requests, on simulated disks of one seed, get the same receipts and leave the same records.
 
+use broker_tests::common;
 use broker_tests::common::{message, name, no_backoff, on_disk};
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::sim::SimFileSystem;
@@ -63,7 +64,9 @@ async fn life(seed: u64) -> (Vec<String>, Records) {
         let got = receive(&broker, queue, 1).await;
         receipts.push(got[0].receipt.clone());
         let verb = [Verb::Ack, Verb::Nack, Verb::Reject][at % 3];
-        broker.settle(&name(queue), verb, vec![got[0].receipt.clone()]).await.unwrap();
+        common::settle(&broker, &name(queue), verb, vec![got[0].receipt.clone()], None)
+            .await
+            .unwrap();
     }
     broker.stop().await;
     drop(broker);

@@ -1,6 +1,7 @@
 //! Time: leases go by the boot clock, whatever the wall clock does.
 
 use crate::time::start;
+use broker_tests::common;
 use broker_tests::common::{ack, declare, name, publish, receive};
 use broker_tests::still::StillClock;
 use plimsoll_broker::api::{Settled, Verb};
@@ -49,7 +50,10 @@ async fn q5_an_extended_lease_runs_as_long_as_it_was_asked_for() {
     publish(&broker, &jobs, "slow").await;
     let receipts = vec![receive(&broker, &jobs, 1, Duration::ZERO).await[0].receipt.clone()];
     let longer = Verb::Extend(Duration::from_secs(60));
-    assert_eq!(broker.settle(&jobs, longer, receipts).await.unwrap(), [Settled::Done]);
+    assert_eq!(
+        common::settle(&broker, &jobs, longer, receipts, None).await.unwrap(),
+        [Settled::Done]
+    );
     let is_ready = async || broker.show(&jobs).await.unwrap().summary.counts.ready == 1;
     clock.advance(Duration::from_millis(59_990));
     // A few ticks, in which it could end.

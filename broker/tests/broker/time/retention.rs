@@ -7,7 +7,7 @@ use std::time::Duration;
 
 async fn retaining(settings: Value) -> Scene {
     let mut scene = Scene::with(settings, |_| ()).await;
-    scene.extra.retention = Some(DAY * 100);
+    scene.options.retention = Some(DAY * 100);
     scene.crash().await;
     scene
 }

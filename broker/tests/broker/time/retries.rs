@@ -1,6 +1,7 @@
 //! Messages that are given back wait for their time: theirs, or their queue's.
 
 use crate::time::start;
+use broker_tests::common;
 use broker_tests::common::{ask, declare, name, no_backoff, publish, receive, text};
 use broker_tests::still::StillClock;
 use plimsoll_broker::api::{NoMessages, QueueSettings, Settled, Verb};
@@ -13,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn settle(broker: &Broker, queue: &QueueName, verb: Verb, receipt: &str) -> Settled {
-    broker.settle(queue, verb, vec![receipt.to_owned()]).await.unwrap()[0]
+    common::settle(&broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 /// Without the delay, or with one that is lost at a restart, a message that fails is tried as fast as consumers can ask.

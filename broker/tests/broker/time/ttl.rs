@@ -1,6 +1,7 @@
 //! Messages that are worth nothing after a time.
 
 use crate::time::start;
+use broker_tests::common;
 use broker_tests::common::{message, name, no_backoff, receive, text};
 use broker_tests::still::StillClock;
 use plimsoll_broker::api::{Counts, NewMessage, QueueSettings, Settled, Verb};
@@ -102,7 +103,9 @@ async fn a_message_in_flight_is_its_consumers_and_leaves_when_it_comes_back_too_
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(counts(&broker, &jobs).await.in_flight, 2);
     for (delivered, verb) in got.iter().zip([Verb::Ack, Verb::Nack]) {
-        let settled = broker.settle(&jobs, verb, vec![delivered.receipt.clone()]).await.unwrap();
+        let settled = common::settle(&broker, &jobs, verb, vec![delivered.receipt.clone()], None)
+            .await
+            .unwrap();
         assert_eq!(settled, [Settled::Done]);
     }
     until_depth(&clock, &broker, &jobs, 0).await;
@@ -121,7 +124,7 @@ async fn a_redriven_message_does_not_expire_again() {
     mortal(&broker, &jobs, "rejected").await;
     mortal(&broker, &jobs, "expired").await;
     let got = receive(&broker, &jobs, 1, 5 * SECOND).await;
-    broker.settle(&jobs, Verb::Reject, vec![got[0].receipt.clone()]).await.unwrap();
+    common::settle(&broker, &jobs, Verb::Reject, vec![got[0].receipt.clone()], None).await.unwrap();
     clock.advance(MINUTE);
     until_depth(&clock, &broker, &jobs, 0).await;
     assert_eq!(counts(&broker, &jobs).await.dead, 2);
@@ -149,7 +152,7 @@ async fn q8_what_expires_while_it_waits_for_its_retry_makes_room() {
     mortal(&broker, &jobs, "old").await;
     let got = receive(&broker, &jobs, 1, 5 * SECOND).await;
     let later = Verb::NackAfter(60 * MINUTE);
-    broker.settle(&jobs, later, vec![got[0].receipt.clone()]).await.unwrap();
+    common::settle(&broker, &jobs, later, vec![got[0].receipt.clone()], None).await.unwrap();
     assert!(broker.publish(&jobs, vec![message("no")]).await.unwrap()[0].is_err());
     clock.advance(MINUTE);
     assert!(broker.publish(&jobs, vec![message("new")]).await.unwrap()[0].is_ok());

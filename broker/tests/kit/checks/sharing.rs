@@ -169,8 +169,17 @@ pub async fn a_lost_ack_leaves_its_message_whole() {
     publish(&broker, &jobs, "held").await;
     let held = vec![receive(&broker, &jobs, 1, SOON).await.remove(0).receipt];
     // Events go on until their file is full.
-    while broker.settle(&jobs, Verb::Extend(Duration::from_secs(60)), held.clone()).await.is_ok() {}
-    broker.settle(&jobs, Verb::Ack, held).await.unwrap_err();
+    while crate::common::settle(
+        &broker,
+        &jobs,
+        Verb::Extend(Duration::from_secs(60)),
+        held.clone(),
+        None,
+    )
+    .await
+    .is_ok()
+    {}
+    crate::common::settle(&broker, &jobs, Verb::Ack, held, None).await.unwrap_err();
     machine.pass(&broker, 20).await;
     let broker = machine.after_power_cut().await.unwrap();
     let again = receive(&broker, &jobs, 1, SOON).await;

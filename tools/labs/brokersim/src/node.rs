@@ -8,7 +8,7 @@ use crate::wait::done;
 use brokerlab::client::TOKEN;
 use fastrand::Rng;
 use plimsoll::fs::sim::Seeded;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions, ShardLog};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ShardLog};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listener};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -197,11 +197,10 @@ impl Node {
         (options.shard_log, options.shards_used) = (settings.shard_log, settings.shards_used);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
         options.node.limits.memory.limit = settings.memory_limit.map(plimsoll::limits::Size);
-        let mut extra = ExtraOptions::default();
-        extra.retention = settings.retention;
+        options.retention = settings.retention;
         let starting = listener.listen();
         let broker = tokio::select! {
-            started = Box::pin(Broker::start_with(options, extra, cluster)) => started?,
+            started = Box::pin(Broker::start_in_cluster(options, cluster)) => started?,
             () = stop.notified(), if is_node => return Ok(()),
         };
         self.state().number = broker.node_number();

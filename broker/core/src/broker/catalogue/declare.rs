@@ -2,12 +2,12 @@
 
 use super::{Store, Unchanged};
 use crate::api::{
-    Counts, Declared, Deleted, ExtraSettings, Fault, Feature, Ignored, QueueConfig, QueueId,
-    QueueSettings, QueueThrottle, RESTORING,
+    Counts, Declared, Deleted, Fault, Feature, Ignored, QueueId, QueueSettings, QueueThrottle,
+    RESTORING,
 };
 use crate::audit::{Action, counted};
 use crate::broker::owners::{Told, answered, ask, tell};
-use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
+use crate::catalogue::{Catalogue, QueueMeta, Record};
 use crate::name::QueueName;
 use crate::owner::{Change, Command};
 use crate::share;
@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// Lists a queue that is declared or changed. Its owner is told before anybody can ask for it, and in the order of the catalogue.
-    pub(super) fn enlist(&self, meta: &QueueEntry) -> Result<Told<()>, Fault> {
+    pub(super) fn enlist(&self, meta: &QueueMeta) -> Result<Told<()>, Fault> {
         let owner = self.owners.of(meta)?;
         let told = tell(owner, |answer| Change::Declare(Box::new(meta.clone()), answer));
         self.registry.put(meta, owner);
@@ -90,19 +90,17 @@ impl Store {
         tell(self.owners.of(meta)?, |answer| Change::Delete(meta.id, answer))
     }
 
-    /// Without `extra`, the queue keeps those that it has.
     pub(in crate::broker) async fn declare(
         self: Arc<Self>,
         name: QueueName,
-        (base, extra): (QueueSettings, Option<ExtraSettings>),
+        settings: QueueSettings,
         if_match: Option<u64>,
         by: Declarer,
     ) -> Result<Declared, Unchanged> {
-        self.check_script(&name, &base).await?;
+        self.check_script(&name, &settings).await?;
         let mut keeper = self.current().await?;
         let now = self.time.wall_ms();
         let catalogue = &keeper.catalogue;
-        let settings = QueueConfig { base, extra: extra.unwrap_or_else(|| catalogue.extra(&name)) };
         let is_restoring = catalogue.get(&name).is_some_and(|of| of.settings.restoring.is_some());
         let shard = match by {
             Declarer::Restore(shard) => shard,
@@ -124,17 +122,16 @@ impl Store {
             }
         };
         let Some(mut record) = record else { return Ok(declared) };
-        let can_store = async || match self.cluster() {
-            Some(cluster) => cluster.check_upgraded(Feature::FirstIds, "").await.is_ok(),
-            None => true,
-        };
-        // An earlier version would leave it out of its compactions, which must agree with the records.
-        if settings.has_earlier_max_dead() && can_store().await {
-            record = record.stating_max_dead(&settings);
-        }
-        if declared == Declared::Created && catalogue.may_have_deleted(&name) {
+        if let Record::Declare { first_id, states_max_dead, .. } = &mut record {
+            // An earlier version would leave both out of its compactions, which must agree with the records.
+            let can_store = match self.cluster() {
+                Some(cluster) => cluster.has(Feature::FirstIds).await,
+                None => true,
+            };
+            *states_max_dead = can_store && settings.has_earlier_max_dead();
+            let is_reused = declared == Declared::Created && catalogue.may_have_deleted(&name);
             // No queue takes a million messages a second, so its ids stay below the microseconds of the clock.
-            record.set_first_id(can_store().await.then(|| now.saturating_mul(1_000)));
+            *first_id = (can_store && is_reused).then(|| now.saturating_mul(1_000));
         }
         if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
             let why =
@@ -157,22 +154,19 @@ impl Store {
             let bytes = (QUEUE + LOG + of_settings(&settings)).saturating_sub(old);
             self.check_memory(&name, bytes, tenant.is_some())?;
         }
-        if let Some(cluster) = self.cluster() {
-            cluster.check_settings(&settings).await?;
-        }
         if let (Some(account), Some(old)) = (&keeper.account, keeper.catalogue.get(&name)) {
             account.admit_growth(crate::state::growth(&old.settings, &settings))?;
         }
-        if let Record::Declare { id, .. } = record.parts().0 {
+        if let Record::Declare { id, .. } = &record {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;
         }
         self.write(&mut keeper, &record).await?;
-        let meta = keeper.catalogue.entry(&name).cloned();
+        let meta = keeper.catalogue.get(&name).cloned();
         let meta = meta.ok_or_else(|| Fault::NoQueue(name.clone()))?;
         // Its owner's answer is not waited for with the catalogue in hand: a shard whose disk fails would keep all others from being
         // declared.
         let told = self.enlist(&meta);
-        let settings = meta.config().without_secrets();
+        let settings = meta.settings.clone().without_secrets();
         let settings = serde_json::to_string(&settings).unwrap_or_default();
         let said = format!("revision {}: {settings}", meta.revision);
         self.audit.note(Action::Declare, Some(name.as_str()), &said);
@@ -198,8 +192,9 @@ impl Store {
         }
         let closing = Arc::new(());
         if let Some(ignored) = if_empty {
-            let close =
-                |answer| Command::CloseIfEmpty(meta.id, ignored, Arc::downgrade(&closing), answer);
+            let close = |answer| {
+                Command::close_if_empty(meta.id, ignored, Arc::downgrade(&closing), answer)
+            };
             let closed = timeout(CLOSE_WAIT, ask(self.owners.of(&meta)?, close)).await;
             closed
                 .map_err(|_| Fault::Unavailable("the queue's shard does not respond".into()))??;

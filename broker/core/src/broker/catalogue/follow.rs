@@ -2,7 +2,7 @@
 
 use super::{Keeper, Store, load};
 use crate::api::Fault;
-use crate::catalogue::{Admin, AdminChange, Catalogue, QueueEntry, Record};
+use crate::catalogue::{Admin, AdminChange, Catalogue, QueueMeta, Record};
 use crate::task::{Boxed, boxed};
 use plimsoll_cluster::meta::Journal;
 use tokio::sync::MutexGuard;
@@ -53,8 +53,8 @@ impl Store {
             self.topology_mut().clone_from(catalogue.topology());
             let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
             deleted.for_each(|queue| drop(self.unlist(queue)));
-            let changed = |queue: &&QueueEntry| old.entry(&queue.name) != Some(queue);
-            catalogue.entries().filter(changed).for_each(|queue| drop(self.enlist(queue)));
+            let changed = |queue: &&QueueMeta| old.get(&queue.name) != Some(queue);
+            catalogue.iter().filter(changed).for_each(|queue| drop(self.enlist(queue)));
             self.follow_admin(old.admin(), catalogue.admin());
             (agreed.next, *since) = (new.end(), 0);
             return Ok(());
@@ -76,13 +76,13 @@ impl Store {
     fn follow_record(&self, catalogue: &mut Catalogue, record: &Record) -> Result<(), String> {
         let apply = |to: &mut Catalogue| to.apply(record).map_err(|why| why.to_string());
         let (known, newer) = record.parts();
-        if let Some(newer) = newer.filter(|of| of.has_unknown()) {
+        if let Some(newer) = newer {
             return Err(newer.why());
         }
         match known {
             Record::Declare { name, .. } => {
                 apply(catalogue)?;
-                drop(catalogue.entry(name).map(|queue| self.enlist(queue)));
+                drop(catalogue.get(name).map(|queue| self.enlist(queue)));
             }
             Record::Delete { id, .. } => {
                 if let Some(queue) = catalogue.get_id(*id) {

@@ -2,7 +2,7 @@
 //!
 //! Any node plans a change on the catalogue as it knows it, and appends it only if the journal still ends there.
 
-use crate::api::Fault;
+use crate::api::{Fault, Feature, outdated_cluster};
 use crate::catalogue::Catalogue;
 use plimsoll::Offset;
 use plimsoll_cluster::member::RequestError;
@@ -80,6 +80,10 @@ impl Agreed {
         records: Vec<Vec<u8>>,
         replaces: bool,
     ) -> Result<(), Unchanged> {
+        let format = self.running.look(|member| member.meta().format).await;
+        if format.is_some_and(|format| !Feature::Queues.is_in(format)) {
+            return Err(outdated_cluster().into());
+        }
         let (at, count) = (self.next, records.len() as u64);
         let records = records.into_iter().map(Into::into).collect();
         self.running

@@ -18,7 +18,7 @@ pub(crate) use routing::RoutingError;
 use super::owners::Owners;
 use super::settings::Settings;
 use crate::access::Keyring;
-use crate::api::{Fault, Feature, QueueConfig, QueueId, QueueSettings, Throttle};
+use crate::api::{Fault, Feature, QueueId, QueueSettings, Throttle};
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::Catalogue;
@@ -27,8 +27,9 @@ use crate::owner::Registry;
 use crate::routing::Topology;
 use crate::task::Boxed;
 use crate::throttle::Grantor;
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, RwLock};
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// What the catalogue needs of a cluster.
@@ -40,14 +41,8 @@ pub(super) trait Replication: std::fmt::Debug + Send + Sync {
     fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8;
     /// Refuses unless this node leads a shard.
     fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>>;
-    /// Refuses a feature while a node may run that lacks it.
-    fn check_upgraded<'a>(
-        &'a self,
-        feature: Feature,
-        what: &'a str,
-    ) -> Boxed<'a, Result<(), Fault>>;
-    /// The same for a queue's settings.
-    fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>>;
+    /// Whether all nodes have the feature.
+    fn has(&self, feature: Feature) -> Boxed<'_, bool>;
     /// Claims and checks the new throttles of a queue's settings, before those are written.
     fn claim_all<'a>(
         self: Arc<Self>,

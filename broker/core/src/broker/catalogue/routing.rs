@@ -1,14 +1,15 @@
 //! Changes of exchanges and bindings. The catalogue has the durable ones, and in a cluster all. Publishes read a copy that has all.
 
 use super::{Store, Unchanged, again};
-use crate::api::{Fault, Feature};
+use crate::api::Fault;
 use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
 use crate::routing::{CLUSTER_BYTES_MAX, Change, Destination, ENTRIES_MAX, Topology};
 use crate::share;
 use crate::task::spawn;
+use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 
 /// Why a change was not made.
 #[derive(Debug)]
@@ -25,16 +26,16 @@ impl From<Fault> for RoutingError {
     }
 }
 
-impl crate::api::QueueArguments for std::sync::RwLock<Topology> {
+impl crate::api::QueueArguments for parking_lot::RwLock<Topology> {
     fn has(&self, queue: &crate::name::QueueName, argument: &str) -> bool {
-        let topology = self.read().unwrap_or_else(PoisonError::into_inner);
+        let topology = self.read();
         topology.queue(queue).is_some_and(|flags| flags.arguments.0.contains_key(argument))
     }
 }
 
 impl Store {
     pub(in crate::broker) fn topology(&self) -> RwLockReadGuard<'_, Topology> {
-        self.topology.read().unwrap_or_else(PoisonError::into_inner)
+        self.topology.read()
     }
 
     pub(in crate::broker) fn topology_revision(&self) -> u64 {
@@ -43,7 +44,7 @@ impl Store {
 
     pub(super) fn topology_mut(&self) -> RwLockWriteGuard<'_, Topology> {
         self.topology_revision.fetch_add(1, Relaxed);
-        self.topology.write().unwrap_or_else(PoisonError::into_inner)
+        self.topology.write()
     }
 
     /// Forgets the flags and bindings of a queue that this node has deleted.
@@ -124,9 +125,8 @@ impl Store {
         if_unused: bool,
     ) -> Result<Result<Vec<QueueName>, RoutingError>, Unchanged> {
         let mut keeper = None;
-        if let Some(cluster) = self.cluster() {
+        if self.cluster().is_some() {
             keeper = Some(self.current().await?);
-            cluster.check_upgraded(Feature::Amqp, "there can be exchanges and bindings").await?;
         }
         loop {
             {

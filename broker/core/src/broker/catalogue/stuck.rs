@@ -6,9 +6,8 @@ use crate::boot::Time;
 use crate::catalogue::Record;
 use crate::name::QueueName;
 use crate::reserve::Class;
-use crate::task::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// From when on something that does not end is told.
@@ -59,7 +58,7 @@ pub(in crate::broker) struct Stuck(Mutex<Progress>);
 impl Stuck {
     /// Why the catalogue takes nothing.
     pub(in crate::broker) fn catalogue(&self, now: Duration) -> Option<(u64, String)> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let failed = state.failed.as_ref().filter(|failed| now < failed.until);
         let slow = state.writing.filter(|begun| begun.is_slow(now));
         let slow = slow.map(|begun| (begun.at_ms, "the disk does not respond".to_owned()));
@@ -68,7 +67,7 @@ impl Stuck {
 
     /// Declared queues that their shard does not take.
     pub(in crate::broker) fn declared(&self, now: Duration) -> Vec<(QueueName, u64)> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let slow = state.declared.iter().filter(|(_, begun)| begun.is_slow(now));
         slow.map(|(queue, begun)| (queue.clone(), begun.at_ms)).collect()
     }
@@ -82,9 +81,9 @@ impl Store {
         record: &Record,
     ) -> Result<(), Unchanged> {
         keeper.admit(Class::of_record(record), record.encode().len())?;
-        lock(&self.stuck.0).writing = Some(Begun::now(&self.time));
+        self.stuck.0.lock().writing = Some(Begun::now(&self.time));
         let written = keeper.write(record).await;
-        let mut state = lock(&self.stuck.0);
+        let mut state = self.stuck.0.lock();
         state.writing = None;
         let failed = if let Err(Unchanged::Failed(why)) = &written { Some(why) } else { None };
         state.failed = failed.map(|why| Failed {
@@ -101,9 +100,9 @@ impl Store {
         queue: &QueueName,
         taken: impl Future<Output = T>,
     ) -> T {
-        lock(&self.stuck.0).declared.insert(queue.clone(), Begun::now(&self.time));
+        self.stuck.0.lock().declared.insert(queue.clone(), Begun::now(&self.time));
         let taken = taken.await;
-        lock(&self.stuck.0).declared.remove(queue);
+        self.stuck.0.lock().declared.remove(queue);
         taken
     }
 }

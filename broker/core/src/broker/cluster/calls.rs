@@ -1,7 +1,6 @@
 //! The calls that nodes make for themselves, and the connections that carry the [RPC](crate::rpc).
 
-use super::legacy::{self, Versions};
-use super::{Cluster, courier, handoffs, lending, lock, reserve, tallies, usage};
+use super::{Cluster, courier, handoffs, lending, reserve, tallies, usage};
 use crate::api::QueueId;
 use crate::owner::Leased;
 use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder, methods};
@@ -9,7 +8,6 @@ use crate::{
     rates,
     reserve::{Claim, Shares},
 };
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use plimsoll_cluster::id::NodeId;
 use plimsoll_cluster::mirror::Replica;
@@ -33,18 +31,14 @@ methods! { NodeMethod:
 }
 
 #[derive(Debug)]
-pub(super) struct Dialer(pub(super) Running<Replica>, pub(super) Versions);
+pub(super) struct Dialer(pub(super) Running<Replica>);
 
 impl Network for Dialer {
     fn connect(&self, peer: &Peer) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        let (running, versions, peer) = (self.0.clone(), self.1.clone(), peer.clone());
+        let (running, peer) = (self.0.clone(), peer.clone());
         Box::pin(async move {
             let visit = running.visit_node(NodeId(peer.node), &peer.address, Purpose::Requests);
-            let visit = visit.await?;
-            match versions.note(&peer, &visit) {
-                true => Ok(Box::new(visit) as Box<dyn Io>),
-                false => Err(io::Error::other("it runs an earlier version")),
-            }
+            Ok(Box::new(visit.await?) as Box<dyn Io>)
         })
     }
 }
@@ -52,7 +46,7 @@ impl Network for Dialer {
 impl Cluster {
     /// Sets who answers the calls that other nodes forward for their clients.
     pub(crate) fn set_service(&self, service: Weak<dyn Handler>) {
-        *lock(&self.service) = Some(service);
+        *self.service.lock() = Some(service);
     }
 }
 
@@ -70,7 +64,7 @@ impl Handler for Cluster {
             Some(NodeMethod::Tally) => Box::pin(tallies::serve(self, call, responder)),
             Some(NodeMethod::Reserve) => Box::pin(async move { reserve::serve(&self, responder) }),
             Some(NodeMethod::NeededBytes) => Box::pin(usage::serve(self, responder)),
-            None => match lock(&self.service).as_ref().and_then(Weak::upgrade) {
+            None => match self.service.lock().as_ref().and_then(Weak::upgrade) {
                 Some(service) => service.handle(call, responder),
                 None => Box::pin(async { responder.refuse("it serves no clients now") }),
             },
@@ -79,25 +73,14 @@ impl Handler for Cluster {
 }
 
 /// Serves the connections that other nodes open.
-pub(super) async fn accept(
-    mut incoming: mpsc::Receiver<(Purpose, Guest)>,
-    cluster: Arc<Cluster>,
-    legacy_connections: mpsc::Sender<Guest>,
-) {
+pub(super) async fn accept(mut incoming: mpsc::Receiver<(Purpose, Guest)>, cluster: Arc<Cluster>) {
     let mut served = JoinSet::new();
     while let Some((purpose, guest)) = incoming.recv().await {
         while served.try_join_next().is_some() {}
         let cluster = Arc::clone(&cluster);
         match purpose {
             Purpose::Fetch => drop(served.spawn(cluster.mirrors.clone().serve(guest))),
-            Purpose::Requests if legacy::has_rpc(&guest) => {
-                served.spawn(rpc::serve(Box::new(guest), cluster));
-            }
-            Purpose::Requests => drop(legacy_connections.try_send(guest)),
-            // Its node hears of a failure when the connection ends.
-            Purpose::Transfers => {
-                served.spawn(legacy::serve_transfers(cluster, guest).map(drop));
-            }
+            Purpose::Requests => drop(served.spawn(rpc::serve(Box::new(guest), cluster))),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What a cluster does for the [catalogue](crate::broker::catalogue).
 
 use super::{Cluster, place};
-use crate::api::{Fault, Feature, QueueConfig, QueueId, QueueSettings, Throttle};
+use crate::api::{Fault, Feature, QueueId, QueueSettings, Throttle};
 use crate::broker::Inner;
 use crate::broker::catalogue::{Keeper, Replication, Store, Unchanged, WAIT, no_majority};
 use crate::catalogue::{AdminChange, Catalogue, Record};
@@ -145,16 +145,8 @@ impl Replication for Cluster {
         })
     }
 
-    fn check_upgraded<'a>(
-        &'a self,
-        feature: Feature,
-        what: &'a str,
-    ) -> Boxed<'a, Result<(), Fault>> {
-        boxed(async move { feature.check(self.format().await, what) })
-    }
-
-    fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>> {
-        boxed(async move { settings.check_format(self.format().await) })
+    fn has(&self, feature: Feature) -> Boxed<'_, bool> {
+        boxed(Self::has(self, feature))
     }
 
     fn claim_all<'a>(
@@ -164,8 +156,6 @@ impl Replication for Cluster {
         throttles: &'a [Throttle],
     ) -> Boxed<'a, Result<(), Unchanged>> {
         boxed(async move {
-            self.check_upgraded(Feature::SharedThrottles, "a queue can have the setting throttles")
-                .await?;
             let inner = self.inner()?;
             for throttle in throttles {
                 self.claim(&inner, Some(catalogue), queue.0, &throttle.name).await?;

@@ -1,10 +1,10 @@
 //! A queue *claims* a throttle before it declares it: the meta group has a value with the numbers of those queues. While they are in one
 //! shard, its leader counts the throttle. With a second shard the throttle is *shared* for good, and the [lender](super::lending) counts.
 
+use super::Cluster;
 use super::catalogue::in_task;
 use super::lending::{LENDER, ask};
-use super::{Cluster, lock};
-use crate::api::{Declaration, Fault, Feature, QueueId, Throttle, needs_upgrade};
+use crate::api::{Declaration, Fault, QueueId, Throttle};
 use crate::broker::catalogue::{Unchanged, again};
 use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
@@ -13,11 +13,12 @@ use crate::name::QueueName;
 use crate::task::boxed;
 use crate::throttle::Grantor;
 
+use parking_lot::Mutex;
 use plimsoll_cluster::Member;
 use plimsoll_cluster::meta::{Command, Value};
 use plimsoll_cluster::mirror::Replica;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The most names of throttles. They share the room of the catalogue.
 const CLAIMS_MAX: usize = 10_000;
@@ -69,21 +70,12 @@ fn whole_shard(shard: u8) -> QueueId {
     QueueId(WHOLE_SHARDS + u64::from(shard))
 }
 
-/// The queues of a claim that `queue` joins. If it `keeps_shards`, a deleted queue stays as the last of its shard: that still has counts.
-fn joined(
-    old: &[QueueId],
-    queue: QueueId,
-    lives: impl Fn(QueueId) -> bool,
-    keeps_shards: bool,
-) -> Vec<QueueId> {
+/// The queues of a claim that `queue` joins. A deleted queue stays as the last of its shard: that still has counts.
+fn joined(old: &[QueueId], queue: QueueId, lives: impl Fn(QueueId) -> bool) -> Vec<QueueId> {
     let mut all: Vec<_> = old.iter().copied().filter(|of| lives(*of)).chain([queue]).collect();
     let mut has = shards(all.iter().copied());
-    all.extend(old.iter().filter(|of| keeps_shards && has.insert(shard(**of, SHARDS))));
-    if keeps_shards && all.len() > LISTED_MAX {
-        has.into_iter().map(whole_shard).collect()
-    } else {
-        all
-    }
+    all.extend(old.iter().filter(|of| has.insert(shard(**of, SHARDS))));
+    if all.len() > LISTED_MAX { has.into_iter().map(whole_shard).collect() } else { all }
 }
 
 /// Sets the queues of a throttle, if its value has that revision.
@@ -148,13 +140,7 @@ impl Cluster {
                 if catalogue.is_none() { Some(inner.catalogue.current().await?) } else { None };
             let catalogue = catalogue.or(keeper.as_ref().map(|keeper| &keeper.catalogue));
             let lives = |queue| catalogue.is_none_or(|catalogue| lives(catalogue, queue));
-            let may_share = self.has(Feature::SharedThrottles).await;
-            all = joined(&all, queue, lives, may_share);
-            if !may_share && shards(all.iter().copied()).len() > 1 {
-                return Err(needs_upgrade(&format!(
-                    "a queue of another shard has the throttle {throttle:?}, and shards can share a throttle"
-                )).into());
-            }
+            all = joined(&all, queue, lives);
             let (tenancy, name) = (Arc::clone(&inner.registry.tenancy), throttle.to_owned());
             let fits = move |of: &Member<Replica>| {
                 tenancy.fits((&name, 1), (count, CLAIMS_MAX), claims(of).map(|of| (of.0, 1)))
@@ -167,7 +153,7 @@ impl Cluster {
             };
             drop(keeper);
             if let Some(dead) = dead {
-                self.drop_a_claim(dead, may_share).await?;
+                self.drop_a_claim(dead).await?;
             }
             let put = put(throttle, value.map(|value| value.revision), &all);
             self.running.request(put).await.map_err(Unchanged::of)?;
@@ -190,14 +176,10 @@ impl Cluster {
         all
     }
 
-    /// Makes room for a claim, by one under which nothing counts any more. Nodes that are not upgraded cannot be asked that.
-    async fn drop_a_claim(
-        self: &Arc<Self>,
-        dead: Vec<(String, Value)>,
-        may_ask: bool,
-    ) -> Result<(), Unchanged> {
+    /// Makes room for a claim, by one under which nothing counts any more.
+    async fn drop_a_claim(self: &Arc<Self>, dead: Vec<(String, Value)>) -> Result<(), Unchanged> {
         for (name, value) in dead {
-            if let Some(shard) = shards(queues(&value)).first().filter(|_| may_ask) {
+            if let Some(shard) = shards(queues(&value)).first() {
                 let question = ask::Counts(name.clone(), 0, None);
                 if !self.keep_asking(*shard, question).await?.is_empty() {
                     continue;
@@ -240,13 +222,13 @@ impl Broker {
         for throttle in &declaration.throttles {
             let claim = (queue, throttle.name.clone());
             let owned = || (Arc::clone(cluster), Arc::clone(&self.inner), throttle.clone());
-            if !lock(&cluster.claims).contains(&claim) {
+            if !cluster.claims.lock().contains(&claim) {
                 let (own, inner, throttle) = owned();
                 in_task(boxed(async move {
                     again(|| own.claim(&inner, None, queue, &throttle.name)).await
                 }))
                 .await?;
-                let mut known = lock(&cluster.claims);
+                let mut known = cluster.claims.lock();
                 if known.len() >= KNOWN_MAX {
                     known.clear();
                 }
@@ -268,19 +250,18 @@ mod tests {
 
     #[test]
     fn a_shard_stays_in_a_claim_when_its_queues_are_deleted() {
-        let join = |old: &[u64], keeps_shards| {
+        let join = |old: &[u64]| {
             let old = Vec::from_iter(old.iter().copied().map(QueueId));
-            let all = joined(&old, QueueId(20), |queue| queue.0 == 2, keeps_shards);
+            let all = joined(&old, QueueId(20), |queue| queue.0 == 2);
             Vec::from_iter(all.into_iter().map(|queue| queue.0))
         };
-        assert_eq!(join(&[1, 9, 2, 10, 12], true), [2, 20, 1]);
-        assert_eq!(join(&[1, 9], false), [20]);
+        assert_eq!(join(&[1, 9, 2, 10, 12]), [2, 20, 1]);
     }
 
     #[test]
     fn a_long_claim_lists_only_its_shards() {
         let old = Vec::from_iter((0..LISTED_MAX as u64).map(|nth| QueueId(1 + 8 * nth)));
-        let all = joined(&old, QueueId(20), |_| true, true);
+        let all = joined(&old, QueueId(20), |_| true);
         assert_eq!(all, [1, 4].map(whole_shard));
         assert_eq!(shards(all), [1, 4].into());
     }

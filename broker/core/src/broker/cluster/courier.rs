@@ -4,7 +4,7 @@
 use super::Cluster;
 use super::calls::Transfer;
 use super::routes::Route;
-use crate::api::{Fault, Feature, NewMessage, QueueId, Seq};
+use crate::api::{Fault, NewMessage, QueueId, Seq};
 use crate::broker::Inner;
 use crate::broker::owners::ask;
 use crate::broker::transfer::{self, Stored, not_done, refusal, step};
@@ -269,9 +269,6 @@ impl Cluster {
         queue: QueueId,
         question: Question,
     ) -> Result<Result<Answer, Failure>, Failed> {
-        if self.is_legacy(peer).await {
-            return Box::pin(self.ask_legacy(peer, queue, question)).await;
-        }
         let (lane, packet) = question.into_packet(queue);
         let answer = Transfer::take_reply(&mut self.rpc.call(peer, lane, packet).await?);
         answer.map_err(|why| Failed::Unanswered(why.to_string()))
@@ -296,9 +293,8 @@ impl Cluster {
                 let mut copies = copies.into_iter().map(unpack).collect::<Result<Vec<_>, _>>()?;
                 listed.classify(&mut copies, &inner.time).await?;
                 let all = step(&listed, |to| Step::Arrive(Offset(number), copies, to)).await?;
-                let tells_conflicts = self.has(Feature::TransferConflicts).await;
                 let failure = |fault| match fault {
-                    Fault::UniqueKeyTaken if tells_conflicts => Failure::UniqueKeyTaken,
+                    Fault::UniqueKeyTaken => Failure::UniqueKeyTaken,
                     other => other.into(),
                 };
                 Answer::Stored(all.into_iter().map(|one| one.map(drop).map_err(failure)).collect())
@@ -375,7 +371,7 @@ pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, ow
             continue;
         }
         let mut silent = HashSet::new();
-        for (number, expected) in ask(&owner, Command::Overdue).await.unwrap_or_default() {
+        for (number, expected) in ask(&owner, Command::overdue).await.unwrap_or_default() {
             let from = expected.from();
             if silent.contains(&from) {
                 continue;

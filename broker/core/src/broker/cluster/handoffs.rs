@@ -4,7 +4,7 @@
 //! a forwarding node. It asks for permission before it passes them on, so the leader knows that a node that has not asked has not either.
 
 use super::routes::Route;
-use super::{Cluster, calls, lock};
+use super::{Cluster, calls};
 use crate::boot::Time;
 use crate::broker::catalogue::WAIT;
 use crate::broker::owners::ask;
@@ -15,13 +15,14 @@ use crate::task::{Boxed, boxed};
 use crate::throttle::drift;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use plimsoll_cluster::TICK;
 use plimsoll_cluster::mirror::Lead;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -242,10 +243,10 @@ impl Cluster {
     ) {
         let Some(of) = handoff.leased().map(|(of, _)| of.clone()) else { return };
         let ((offer, asks), cluster) = (mpsc::unbounded_channel(), Arc::clone(self));
-        lock(&self.handoffs.offers).insert(of.clone(), offer);
+        self.handoffs.offers.lock().insert(of.clone(), offer);
         self.handoffs.spawn(async move {
             keep(handoff, asks, silence).await;
-            lock(&cluster.handoffs.offers).remove(&of);
+            cluster.handoffs.offers.lock().remove(&of);
         });
     }
 
@@ -300,13 +301,13 @@ impl Cluster {
     async fn undo(&self, leased: Leased) -> Option<()> {
         let inner = self.inner.get().and_then(Weak::upgrade)?;
         let owner = inner.owners.all.get(usize::from(logs::shard(leased.queue, SHARDS)))?;
-        ask(owner, |answer| Command::Undo(leased, answer)).await.ok()
+        ask(owner, |answer| Command::undo(leased, answer)).await.ok()
     }
 }
 
 pub(super) fn serve_permit(cluster: &Cluster, mut call: Packet, responder: Responder) {
     match call.take().and_then(|_| calls::Permit::take_request(&mut call)) {
-        Ok(progress) => match lock(&cluster.handoffs.offers).get(&progress.of) {
+        Ok(progress) => match cluster.handoffs.offers.lock().get(&progress.of) {
             Some(offer) => drop(offer.send((progress, responder))),
             None => responder.finish(calls::Permit::reply(&Some(0)), None),
         },

@@ -1,8 +1,7 @@
 //! Founding a cluster, joining one, or going on in it.
 
 use super::calls::{self, Dialer};
-use super::legacy::Versions;
-use super::{Cluster, ClusterOptions, lock};
+use super::{Cluster, ClusterOptions};
 use crate::api::QueueId;
 use crate::boot::Time;
 use crate::broker::catalogue::{Agreed, Keeper, load};
@@ -13,6 +12,7 @@ use crate::logs::{self, ends};
 use crate::owner::{self, Files, LoadedShard};
 use crate::rpc;
 use crate::task::spawn_blocking;
+use parking_lot::Mutex;
 use plimsoll::clock::SystemClock;
 use plimsoll::{LogName, NewRecord, Node, WriteClass};
 use plimsoll_cluster::id::{NodeId, ShardId};
@@ -22,7 +22,7 @@ use plimsoll_cluster::mirror::{Layout, Mirrors};
 use plimsoll_cluster::net::{Options, Running};
 use plimsoll_cluster::{TICK, Tuning};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
@@ -68,7 +68,7 @@ fn load_alone(
     files: &Files,
 ) -> Result<LoadedShard, StartError> {
     let names = || names.iter().map(LogName::as_str);
-    let queues = catalogue.entries().filter(|queue| catalogue.shard(queue.id) == shard);
+    let queues = catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard);
     let listed = queues.map(|queue| (queue.clone(), None)).collect();
     let present = names().filter_map(logs::parse_queue).collect();
     let files = Files { given_up: ends::given_up(names(), logs::SHARDS), ..files.clone() };
@@ -224,7 +224,6 @@ pub(in crate::broker) async fn join(
     let make = move |shard, copy| machines.machine(shard, copy);
     let (running, visits) =
         Running::start_with(engine, listener, options, make).await.map_err(data)?;
-    let ((requests, legacy_connections), versions) = (mpsc::channel(64), Versions::default());
     let ((work, to_do), (unread, replies)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let cluster = Arc::new(Cluster {
         running: running.clone(),
@@ -232,10 +231,8 @@ pub(in crate::broker) async fn join(
         inner: Default::default(),
         account: Default::default(),
         routes: watch::Sender::default(),
-        rpc: rpc::Client::new(Dialer(running.clone(), versions.clone()), unread),
+        rpc: rpc::Client::new(Dialer(running.clone()), unread),
         service: Mutex::default(),
-        versions,
-        legacy_connections: Mutex::new(Some(legacy_connections)),
         barrier: Default::default(),
         claims: Default::default(),
         handoffs: super::handoffs::Handoffs::new(work),
@@ -245,9 +242,9 @@ pub(in crate::broker) async fn join(
         vacant: Mutex::default(),
         tasks: Mutex::default(),
     });
-    lock(&cluster.tasks).spawn(calls::accept(visits, Arc::clone(&cluster), requests));
-    lock(&cluster.tasks).spawn(super::handoffs::run(Arc::clone(&cluster), to_do, replies));
-    lock(&cluster.tasks).spawn(async move { mirrors.run(&running).await });
+    cluster.tasks.lock().spawn(calls::accept(visits, Arc::clone(&cluster)));
+    cluster.tasks.lock().spawn(super::handoffs::run(Arc::clone(&cluster), to_do, replies));
+    cluster.tasks.lock().spawn(async move { mirrors.run(&running).await });
     match settle(&cluster, keeper, &claims).await {
         Ok(()) => Ok(cluster),
         Err(error) => {

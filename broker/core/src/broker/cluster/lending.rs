@@ -2,7 +2,7 @@
 //! [`crate::throttle`] decides; this carries the messages.
 
 use super::routes::Route;
-use super::{Cluster, calls, lock};
+use super::{Cluster, calls};
 use crate::api::{BucketView, Fault, QueueId, Throttle, ThrottleConflict};
 use crate::broker::owners::ask;
 use crate::broker::{Broker, Inner};
@@ -14,12 +14,13 @@ use crate::rpc::{Lane, Method, Packet, Responder};
 use crate::task::{Boxed, boxed};
 use crate::throttle::{Counts, Lender, Request, Response};
 use futures_util::future::try_join_all;
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::mirror::Lead;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -106,7 +107,7 @@ pub(in crate::broker) struct Lending {
 
 impl Lending {
     pub(in crate::broker) fn lender(&self) -> MutexGuard<'_, Lender> {
-        lock(&self.lender)
+        self.lender.lock()
     }
 
     /// The shards for which a throttle's gather waits; none if it is over.
@@ -142,7 +143,7 @@ pub(in crate::broker) fn waits_for(name: &str, shards: &[u8]) -> String {
 impl Cluster {
     /// None unless this node is the lender.
     pub(in crate::broker) fn lending(&self, inner: &Inner) -> Option<Arc<Lending>> {
-        let mut known = lock(&self.lending);
+        let mut known = self.lending.lock();
         known.take_if(|lending| lending.lead.has_ended());
         if known.is_none() {
             let lead = self.mirrors.present_lead(ShardId(LENDER.into()))?;
@@ -163,7 +164,7 @@ impl Cluster {
         if lending.lender().begin_gather(name, inner.time.boot_us()) {
             let (cluster, inner) = (Arc::clone(self), Arc::clone(inner));
             let (lending, name) = (Arc::clone(&lending), name.to_owned());
-            let mut tasks = lock(&self.tasks);
+            let mut tasks = self.tasks.lock();
             while tasks.try_join_next().is_some() {}
             tasks.spawn(async move {
                 tokio::select! {

@@ -6,7 +6,6 @@ mod claims;
 mod courier;
 mod handoffs;
 mod join;
-mod legacy;
 pub(super) mod lending;
 mod place;
 mod reserve;
@@ -32,16 +31,17 @@ use super::{Broker, Inner};
 use crate::api::{AttentionItem, Fault, Feature};
 use crate::owner::{Files, Inbox, Layout, Shared};
 use crate::rpc;
-use crate::task::{Boxed, boxed, lock};
+use crate::task::{Boxed, boxed};
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use plimsoll_cluster::mirror::{Mirrors, Replica};
-use plimsoll_cluster::net::{Guest, Running, Secret};
+use plimsoll_cluster::net::{Running, Secret};
 use routes::Routes;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The most queues of a cluster. Their catalogue must fit one entry.
@@ -110,8 +110,6 @@ pub(crate) struct Cluster {
     pub(crate) rpc: rpc::Client,
     /// Answers the calls that other nodes forward.
     service: Mutex<Option<Weak<dyn rpc::Handler>>>,
-    versions: legacy::Versions,
-    legacy_connections: Mutex<Option<mpsc::Receiver<Guest>>>,
     /// When the last barrier that has passed was begun. Held while one is under way.
     barrier: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     claims: claims::Known,
@@ -150,23 +148,6 @@ impl Cluster {
         feature.is_in(self.format().await)
     }
 
-    /// Refuses `what` unless all nodes have the feature. A node that has just started may not know yet that they do.
-    pub(super) async fn require(&self, feature: Feature, what: &str) -> Result<(), Fault> {
-        let _ = tokio::time::timeout(Duration::from_secs(1), self.wait_for(feature)).await;
-        match self.format().await {
-            0 => Err(Fault::Unavailable("this node is starting or stopping".into())),
-            known => feature.check(known, what),
-        }
-    }
-
-    /// The latest format that one node reads.
-    pub(crate) async fn format_of(&self, node: u32) -> u32 {
-        let look = self.running.look(move |member| {
-            member.meta().nodes.iter().find(|(id, _)| id.0 == node).map(|(_, of)| of.about.format)
-        });
-        look.await.flatten().unwrap_or(0)
-    }
-
     /// Waits until all nodes have the feature.
     async fn wait_for(&self, feature: Feature) {
         let mut revision = self.running.revision();
@@ -179,7 +160,7 @@ impl Cluster {
 
     pub(super) fn add(&self, shard: Vacant) {
         self.account.get_or_init(|| Arc::clone(&shard.shared.account));
-        lock(&self.vacant).push(shard);
+        self.vacant.lock().push(shard);
     }
 
     /// From now on this node is not ready, and its copies lead only if no others can.
@@ -191,7 +172,7 @@ impl Cluster {
     /// Runs a task that the broker cannot do without. Its groups would go on, and take work.
     fn need(self: &Arc<Self>, inner: &Arc<Inner>, task: impl Future<Output = ()> + Send + 'static) {
         let (cluster, inner) = (Arc::clone(self), Arc::clone(inner));
-        lock(&self.tasks).spawn(async move {
+        self.tasks.lock().spawn(async move {
             let has_panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
             if has_panicked && inner.owners.check_running().is_ok() {
                 cluster.refuse_work(Fault::Unavailable(
@@ -214,14 +195,12 @@ impl Cluster {
         let (cluster, outcomes) =
             (Arc::clone(self), [&inner.results.outcomes, &inner.results.traces].map(Arc::clone));
         self.need(inner, async move {
-            cluster.wait_for(Feature::ReplicatedResults).await;
+            cluster.wait_for(Feature::Queues).await;
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
         let (cluster, registry) = (Arc::clone(self), Arc::clone(&inner.registry));
         let store = Arc::downgrade(&inner.catalogue);
         self.need(inner, async move {
-            cluster.wait_for(Feature::LargeMessages).await;
-            registry.set_older_nodes(false);
             cluster.wait_for(Feature::Balances).await;
             registry.awaits_format_4.store(false, std::sync::atomic::Ordering::Relaxed);
             super::catalogue::migrate(store).await;
@@ -237,7 +216,7 @@ impl Cluster {
                 ),
             );
         }
-        for shard in lock(&self.vacant).drain(..) {
+        for shard in self.vacant.lock().drain(..) {
             self.need(inner, shards::run(Arc::clone(self), Arc::clone(inner), shard, gate.clone()));
         }
     }
@@ -246,7 +225,7 @@ impl Cluster {
     pub(super) fn stop(&self) -> Boxed<'_, ()> {
         boxed(async move {
             self.handoffs.finish().await;
-            let mut tasks = std::mem::take(&mut *lock(&self.tasks));
+            let mut tasks = std::mem::take(&mut *self.tasks.lock());
             tasks.shutdown().await;
             self.rpc.close();
             let _ = tokio::time::timeout(crate::owner::STOP_MAX, self.running.stop()).await;
@@ -264,6 +243,27 @@ impl Inner {
 impl Broker {
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.inner.cluster.as_ref()
+    }
+
+    /// Whether all nodes have the feature. A single broker has every feature.
+    pub(crate) async fn has(&self, feature: Feature) -> bool {
+        match self.cluster() {
+            Some(cluster) => cluster.has(feature).await,
+            None => true,
+        }
+    }
+
+    /// Refuses what a node of an earlier version would get wrong, while one may run.
+    pub(crate) async fn check_upgraded(&self, feature: Feature, what: &str) -> Result<(), Fault> {
+        match self.cluster() {
+            Some(cluster) => feature.check(cluster.format().await, what),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether its cluster may have a node of 0.4.0. Reads memory only.
+    pub(crate) fn may_have_format_3(&self) -> bool {
+        self.inner.registry.may_have_format_3()
     }
 
     /// Its number in its cluster, if it is in one.
@@ -298,7 +298,7 @@ impl Broker {
 
     /// Shows in [attention](Self::attention) why this broker could not found a cluster, or ends that.
     pub fn set_bootstrap_failure(&self, why: Option<&str>) {
-        *lock(&self.inner.bootstrap_failure) = why.map(|why| {
+        *self.inner.bootstrap_failure.lock() = why.map(|why| {
             let detail =
                 format!("this broker could not bootstrap a cluster, and goes on alone: {why}");
             AttentionItem { since_ms: self.inner.time.wall_ms(), ..status::concern("soft", detail) }
@@ -307,8 +307,8 @@ impl Broker {
 
     pub(super) fn cluster_attention(&self) -> Vec<AttentionItem> {
         match self.cluster() {
-            Some(cluster) => lock(&cluster.concerns).clone(),
-            None => lock(&self.inner.bootstrap_failure).iter().cloned().collect(),
+            Some(cluster) => cluster.concerns.lock().clone(),
+            None => self.inner.bootstrap_failure.lock().iter().cloned().collect(),
         }
     }
 

@@ -30,14 +30,13 @@ pub(super) fn serve(cluster: &Cluster, responder: Responder) {
     responder.finish(Reserve::reply(&(own, shares)), None);
 }
 
-/// A node of an earlier version refuses the call.
 async fn ask(cluster: &Cluster, peer: Peer) -> Option<(Vec<(u8, Claim)>, Option<Shares>)> {
     let reply = timeout(EVERY, cluster.rpc.call(&peer, Lane::Other, Reserve::call())).await;
     Reserve::take_reply(&mut reply.ok()?.ok()?).ok()
 }
 
 pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>, memory: Arc<MemoryAccount>) {
-    cluster.wait_for(Feature::SharedReserve).await;
+    cluster.wait_for(Feature::Queues).await;
     let mut reported = StateBytes::default();
     loop {
         let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;

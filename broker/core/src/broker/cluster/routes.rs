@@ -5,7 +5,7 @@ mod restart;
 mod stalls;
 
 use super::Cluster;
-use crate::api::Fault;
+use crate::api::{Fault, Feature, outdated_cluster};
 use crate::broker::catalogue::{WAIT, no_majority};
 use crate::broker::{Broker, Inner};
 use crate::logs::{self, SHARDS};
@@ -54,6 +54,8 @@ struct Shard {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Heard {
     has_majority: bool,
+    /// The cluster lacks [`Feature::Queues`].
+    is_outdated: bool,
     nodes: u64,
     alive: Vec<Peer>,
     /// All other nodes, and whether neither this one nor the meta group's leader hears them.
@@ -108,6 +110,7 @@ impl Routes {
 
     fn of(&self, shard: Option<u8>) -> Option<Route> {
         let route = match shard.map(usize::from) {
+            Some(_) if self.heard.is_outdated => None,
             Some(shard) if !self.served[shard] => {
                 self.heard.shards[shard].leader.clone().map(Route::There)
             }
@@ -136,6 +139,7 @@ fn heard(view: &View, me: NodeId) -> Heard {
     });
     Heard {
         has_majority,
+        is_outdated: false,
         others: others.collect(),
         nodes: view.nodes.len() as u64,
         alive: alive.filter_map(|(id, _)| peer(*id)).collect(),
@@ -163,8 +167,9 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let listen = async {
         let look = |member: &Member<Replica>| {
             let view = member.view();
+            let is_outdated = !Feature::Queues.is_in(member.meta().format);
             (
-                heard(&view, member.id()),
+                Heard { is_outdated, ..heard(&view, member.id()) },
                 super::status::concerns(member, &view),
                 view,
                 member.silences(),
@@ -235,7 +240,7 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             // Both ends of a broken connection give theirs to a node that all can reach.
             let phase =
                 Some(cluster.routes.borrow().phase).filter(|phase| *phase == Phase::Stopping);
-            let trouble = cluster.trouble().map(|why| why.to_string()).or(cut);
+            let trouble = cluster.why_no_queues().map(|why| why.to_string()).or(cut);
             cluster
                 .mirrors
                 .set_trouble(trouble.as_deref().or(phase.and_then(Phase::why_not_ready)));
@@ -321,9 +326,14 @@ impl Cluster {
         (!routes.serves()).then(|| routes.broken.clone().unwrap_or_else(no_majority))
     }
 
+    /// The same, or why it takes none for queues.
+    pub(super) fn why_no_queues(&self) -> Option<Fault> {
+        self.trouble().or_else(|| self.routes.borrow().heard.is_outdated.then(outdated_cluster))
+    }
+
     /// The same, or why other nodes would serve more.
     pub(crate) fn unready(&self) -> Option<Fault> {
-        self.trouble().or_else(|| {
+        self.why_no_queues().or_else(|| {
             let routes = self.routes.borrow();
             let cut =
                 routes.cut.as_deref().filter(|_| routes.heard.shards.iter().any(|of| !of.is_led));
@@ -350,7 +360,7 @@ impl Cluster {
                 "shard {} has no leader; a majority of its replicas must be up",
                 shard.unwrap_or(0)
             );
-            self.trouble().unwrap_or_else(|| Fault::Unavailable(why.into()))
+            self.why_no_queues().unwrap_or_else(|| Fault::Unavailable(why.into()))
         })
     }
 

@@ -1,9 +1,9 @@
-//! From format 2 on, a live change of limits or rates holds on all nodes, and nodes compare what they were started with.
+//! A live change of limits or rates holds on all nodes, and nodes compare what they were started with.
 
 mod stored;
 mod value;
 
-use super::{Cluster, lock};
+use super::Cluster;
 use crate::api::bounds::Bounds;
 use crate::api::{AttentionItem, Fault, Feature, merge_patch};
 use crate::audit::Action;
@@ -14,11 +14,12 @@ use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time};
 use crate::json;
 use crate::tree::CollectTree;
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use plimsoll_cluster::meta::Command;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use siphasher::sip::SipHasher13;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use stored::{Stored, Unparsed};
 use tokio::sync::Notify;
@@ -80,7 +81,7 @@ impl Following {
     }
 
     pub(in crate::broker) fn attention(&self) -> Vec<AttentionItem> {
-        lock(&self.differences).clone()
+        self.differences.lock().clone()
     }
 }
 
@@ -95,7 +96,8 @@ pub(in crate::broker) fn parse(bytes: &[u8]) {
 
 /// Notes this node's start, and applies what any node changes.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
-    cluster.wait_for(Feature::SharedSettings).await;
+    cluster.wait_for(Feature::Queues).await;
+    inner.begin_retention();
     let note_start = async {
         while cluster.change_settings(&inner, |_| Ok(())).await.is_err() {
             sleep(AGAIN).await;
@@ -108,11 +110,6 @@ pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             cluster.follow_settings(&inner).await;
         }
     };
-    let retain = async {
-        // Earlier versions refuse a queue whose snapshot has the times of its messages.
-        cluster.wait_for(Feature::Retention).await;
-        inner.begin_retention();
-    };
     let move_tenants = async {
         loop {
             cluster.following.move_due.notified().await;
@@ -122,7 +119,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     };
     tokio::select! {
         biased;
-        _ = async { tokio::join!(note_start, follow, retain) } => {}
+        _ = async { tokio::join!(note_start, follow) } => {}
         () = move_tenants => {}
     }
 }
@@ -151,13 +148,13 @@ impl Cluster {
     async fn apply_settings(&self, inner: &Inner, applied: &mut Stored, new: Unparsed) {
         let (new, now_ms) = (applied.updated(new), inner.time.wall_ms());
         let item = |detail| {
-            let noted = lock(&self.following.differences);
+            let noted = self.following.differences.lock();
             let since_ms =
                 noted.iter().find(|old| old.detail == detail).map_or(now_ms, |old| old.since_ms);
             AttentionItem::of_settings(since_ms, detail)
         };
         let differences = new.main.differences(self.node()).into_iter().map(item).collect();
-        *lock(&self.following.differences) = differences;
+        *self.following.differences.lock() = differences;
         let changed = new.changed_tenants(applied);
         inner.settings.follow_live_rates(&changed, new.rates(Some(&changed)));
         // Before any wait: the caller may leave, and the next difference must be from what is in force.
@@ -182,8 +179,7 @@ impl Cluster {
             // Before any change of this node, which its own start must not end.
             if !*has_started {
                 let mut digests = self.following.digests.clone();
-                digests
-                    .insert("broker.retention".to_owned(), inner.extra.retention_ms().unwrap_or(0));
+                digests.insert("broker.retention".to_owned(), inner.retention_ms.unwrap_or(0));
                 new.main.note_start(self.node(), &digests);
             }
             change(&mut new)?;
@@ -233,15 +229,7 @@ fn add_live<T: Clone + Serialize>(
 }
 
 impl Broker {
-    /// Whether it is in a cluster whose nodes share their live changes.
-    pub(crate) async fn shares_live_changes(&self) -> bool {
-        match self.cluster() {
-            Some(cluster) => cluster.has(Feature::SharedSettings).await,
-            None => false,
-        }
-    }
-
-    /// Makes a live change on all nodes of such a cluster. Goes on when the caller leaves.
+    /// Makes a live change on all nodes of a cluster. Goes on when the caller leaves.
     pub(crate) async fn change_on_all_nodes(
         &self,
         section: Section,
@@ -251,6 +239,9 @@ impl Broker {
         let work = async move {
             let Some(cluster) = inner.cluster() else { return Ok(()) };
             drop(inner.catalogue.current().await?);
+            if !cluster.has(Feature::Queues).await {
+                return Err(crate::api::outdated_cluster());
+            }
             let change = |stored: &mut Stored| {
                 stored.main.holders.clone_from(&stored.version.1);
                 // With the live changes, the settings must be valid on this node.
@@ -283,7 +274,7 @@ impl Broker {
         section: Section,
         patch: &Value,
     ) -> Result<(), Fault> {
-        let (Some(cluster), true) = (self.cluster(), self.shares_live_changes().await) else {
+        let Some(cluster) = self.cluster() else {
             return Ok(());
         };
         let change = |stored: &mut Stored| match section {

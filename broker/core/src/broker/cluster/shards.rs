@@ -1,10 +1,10 @@
 //! One task for each shard: it waits until this node leads, loads the shard as a start would, and is its owner for that term.
 
 use super::{Cluster, Vacant, lending};
-use crate::api::{Band, Fault, QueueId, Settled};
+use crate::api::{Band, Fault, Feature, QueueId, Settled};
 use crate::broker::catalogue::Replication;
 use crate::broker::{Broker, Inner};
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::logs::{self, Store};
 use crate::name::QueueName;
 use crate::owner::{self, Arrivals, Files, Layout, LoadedShard, Owner, Shared};
@@ -30,6 +30,7 @@ pub(super) async fn run(
     let serve = |is_served| {
         cluster.routes.send_modify(|of| of.served[usize::from(layout.shard)] = is_served)
     };
+    let Some(()) = inbox.stand_in(cluster.wait_for(Feature::Queues)).await else { return };
     loop {
         let Some(lead) = inbox.stand_in(cluster.mirrors.lead(ShardId(layout.shard.into()))).await
         else {
@@ -46,8 +47,8 @@ pub(super) async fn run(
             sleep(AGAIN / 10).await;
             continue;
         };
-        let is_own = |queue: &&QueueEntry| keeper.catalogue.shard(queue.id) == layout.shard;
-        let queues: Vec<_> = keeper.catalogue.entries().filter(is_own).cloned().collect();
+        let is_own = |queue: &&QueueMeta| keeper.catalogue.shard(queue.id) == layout.shard;
+        let queues: Vec<_> = keeper.catalogue.iter().filter(is_own).cloned().collect();
         let next_id = keeper.catalogue.next_id();
         // A lender may have gathered from the last owner.
         let shared_throttles = async {
@@ -106,7 +107,7 @@ fn load(
     shared: &Shared,
     layout: Layout,
     lead: &Lead,
-    (queues, next_id): (Vec<QueueEntry>, QueueId),
+    (queues, next_id): (Vec<QueueMeta>, QueueId),
     files: Files,
 ) -> Result<(LoadedShard, Arrivals), String> {
     let ids: HashSet<_> = queues.iter().map(|queue| queue.id).collect();

@@ -266,8 +266,16 @@ fn status(member: &Member<Replica>, view: &View) -> ClusterView {
         let what = slow.as_ref()?;
         Some(format!("node {node} is slow: its {what} take much longer than those of other nodes"))
     });
-    let warnings =
-        slow.chain(zones.into_iter().filter_map(|zone| status.zone_warning(zone))).collect();
+    // The format does not tell 0.3.0 from 0.4.0.
+    let is_old =
+        |node: &&NodeStatus| ["0.2.", "0.3."].iter().any(|old| node.version.starts_with(old));
+    let old = status.nodes.iter().filter(is_old).map(|NodeStatus { node, version, .. }| {
+        format!("node {node} runs version {version}, but this node works only beside 0.4.0 or later: upgrade node {node}")
+    });
+    let warnings = old
+        .chain(slow)
+        .chain(zones.into_iter().filter_map(|zone| status.zone_warning(zone)))
+        .collect();
     ClusterView { warnings, ..status }
 }
 
@@ -452,7 +460,7 @@ impl Cluster {
         let mut all = Vec::from_iter(
             own.into_iter().chain(cut.map(|why| concern("soft", why))).chain(concerns),
         );
-        let mut noted = super::lock(&self.concerns);
+        let mut noted = self.concerns.lock();
         for item in &mut all {
             let old = noted.iter().find(|old| old.detail == item.detail);
             item.since_ms = old.map_or(now_ms, |old| old.since_ms);

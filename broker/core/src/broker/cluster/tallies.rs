@@ -43,7 +43,7 @@ async fn ask(cluster: &Cluster, limiter: &Limiter, peer: Peer, mut heard: Heard)
 
 /// Keeps one call to each node that is alive under way, while there are rates.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
-    cluster.wait_for(Feature::SharedRates).await;
+    cluster.wait_for(Feature::Queues).await;
     inner.settings.limiter.begin_tallies();
     let (mut heard, mut asked) = (BTreeMap::<u32, Heard>::new(), BTreeSet::new());
     let mut calls = FuturesUnordered::new();

@@ -13,7 +13,6 @@ pub(super) async fn serve(cluster: Arc<Cluster>, responder: Responder) {
     responder.finish(NeededBytes::reply(&inner.needed_bytes(0).await), None);
 }
 
-/// A node of an earlier version refuses the call.
 async fn ask(cluster: &Cluster, peer: Peer) -> Option<Needed> {
     let call = cluster.rpc.call(&peer, Lane::Other, NeededBytes::call());
     NeededBytes::take_reply(&mut timeout(2 * ANSWER_MAX, call).await.ok()?.ok()?).ok()

@@ -4,7 +4,7 @@ use super::Settings;
 use super::limits::patched;
 use crate::api::{Fault, Setting, merge_patch};
 use crate::json;
-use crate::task::{Blocking, lock, spawn_blocking};
+use crate::task::{Blocking, spawn_blocking};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Settings {
     pub(super) fn set_limits(self: &Arc<Self>) -> Blocking<()> {
         let settings = Arc::clone(self);
         spawn_blocking(move || {
-            let _alone = lock(&settings.applying);
+            let _alone = settings.applying.lock();
             let (mut limits, _) = settings.limits.merged(settings.started_ms);
             for node in &settings.nodes {
                 limits.memory.limit = node.limits().memory.limit;
@@ -60,7 +60,7 @@ impl Settings {
         kept: Map<String, Value>,
         live: Value,
     ) -> Result<(), Fault> {
-        *lock(&self.limits.kept) = kept.into();
+        *self.limits.kept.lock() = kept.into();
         self.apply_blocking(live).await
     }
 

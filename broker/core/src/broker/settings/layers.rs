@@ -1,9 +1,8 @@
 //! The three layers of a section of the settings.
 
 use crate::api::{AttentionItem, Fault};
-use crate::task::lock;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
-use std::sync::Mutex;
 
 type Patched<T> = fn(&T, &Value) -> Result<T, Fault>;
 
@@ -28,7 +27,7 @@ impl<T: Clone> Layers<T> {
     }
 
     pub(super) fn kept(&self) -> Value {
-        lock(&self.kept).clone()
+        self.kept.lock().clone()
     }
 
     /// The settings without live changes.
@@ -42,12 +41,12 @@ impl<T: Clone> Layers<T> {
 
     /// Says whether they differ from those before.
     pub(super) fn set_live(&self, live: &Map<String, Value>) -> bool {
-        std::mem::replace(&mut *lock(&self.live), live.clone()) != *live
+        std::mem::replace(&mut *self.live.lock(), live.clone()) != *live
     }
 
     /// The settings with each patch that fits.
     pub(super) fn merged(&self, since_ms: u64) -> (T, Misfits) {
-        let (name, mut all, live) = (self.name, self.configured.clone(), json!(*lock(&self.live)));
+        let (name, mut all, live) = (self.name, self.configured.clone(), json!(*self.live.lock()));
         let misfits = [("kept", &self.kept()), ("live", &live)].map(|(layer, patch)| {
             let why = (self.patched)(&all, patch).map(|new| all = new).err()?;
             let detail =

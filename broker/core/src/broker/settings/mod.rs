@@ -9,11 +9,11 @@ use crate::api::{AttentionItem, Rates};
 use crate::boot::Time;
 use crate::catalogue::Admin;
 use crate::rates::Limiter;
-use crate::task::lock;
 use layers::{Layers, Misfits};
+use parking_lot::Mutex;
 use plimsoll::{Limits, Node};
 use serde_json::{Map, Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct Settings {
@@ -49,14 +49,14 @@ impl Settings {
 
     /// Another node or a restore has changed what is persisted. That replaces the live changes that only this node has.
     pub(super) fn follow_limits(self: &Arc<Self>, new: &Map<String, Value>) {
-        let old = std::mem::replace(&mut *lock(&self.limits.kept), json!(new));
+        let old = std::mem::replace(&mut *self.limits.kept.lock(), json!(new));
         if old.as_object() != Some(new) {
             drop(self.set_limits());
         }
     }
 
     pub(super) fn follow_rates(&self, new: &Map<String, Value>) {
-        let mut kept = lock(&self.rates.kept);
+        let mut kept = self.rates.kept.lock();
         if kept.as_object() != Some(new) {
             *kept = json!(new);
             self.set_rates(&kept, None);
@@ -72,7 +72,7 @@ impl Settings {
 
     pub(super) fn attention(&self) -> impl Iterator<Item = AttentionItem> {
         let (_, limits) = self.limits.merged(self.started_ms);
-        let rates = lock(&self.rates_misfits).clone();
+        let rates = self.rates_misfits.lock().clone();
         limits.into_iter().chain(rates).flatten().chain(self.limiter.attention())
     }
 }

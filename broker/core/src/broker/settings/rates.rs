@@ -8,7 +8,6 @@ use super::layers::Layers;
 use super::limits::array_in;
 use crate::api::{Fault, Rates, Setting, merge_patch};
 use crate::json;
-use crate::task::lock;
 use crate::tree::CollectTree;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -89,7 +88,7 @@ impl Settings {
                 || !configured.contains_key(name) && kept.get(name).is_none()
         };
         let most = lasting.max(now.tenants.len()) + names.iter().filter(|of| is_new(of)).count();
-        let all_fit = lock(&self.rates_misfits).iter().all(Option::is_none);
+        let all_fit = self.rates_misfits.lock().iter().all(Option::is_none);
         all_fit && most <= Rates::TENANTS_MAX
     }
 
@@ -102,7 +101,7 @@ impl Settings {
             self.rates.configured.part(tenants),
             kept.into(),
         );
-        *lock(&layers.live) = part(&lock(&self.rates.live), tenants);
+        *layers.live.lock() = part(&self.rates.live.lock(), tenants);
         layers
     }
 
@@ -111,7 +110,7 @@ impl Settings {
         &self,
         patch: &'a Value,
     ) -> (Option<Vec<&'a str>>, Layers<Rates>) {
-        let kept = lock(&self.rates.kept);
+        let kept = self.rates.kept.lock();
         let tenants = self.touched(&kept, patch);
         let layers = self.layers(&kept, tenants.as_deref());
         (tenants, layers)
@@ -123,8 +122,8 @@ impl Settings {
         changed: &[&str],
         mut new: Map<String, Value>,
     ) {
-        let kept = lock(&self.rates.kept);
-        let mut live = lock(&self.rates.live);
+        let kept = self.rates.kept.lock();
+        let mut live = self.rates.live.lock();
         let mut tenants = take_tenants(&mut live);
         for name in changed {
             tenants.remove(*name);
@@ -146,12 +145,12 @@ impl Settings {
         if tenants.is_some() && (loses_tier || misfits.iter().any(Option::is_some)) {
             return self.set_rates(kept, None);
         }
-        *lock(&self.rates_misfits) = misfits;
+        *self.rates_misfits.lock() = misfits;
         self.limiter.set(tenants, rates);
     }
 
     pub(in crate::broker) fn change_rates(&self, patch: &Value) -> Result<(), Fault> {
-        let kept = lock(&self.rates.kept);
+        let kept = self.rates.kept.lock();
         let tenants = self.touched(&kept, patch);
         let rates = patched(&self.limiter.rates().part(tenants.as_deref()), &[patch])?;
         self.limiter.set(tenants.as_deref(), rates);
@@ -160,7 +159,7 @@ impl Settings {
 
     /// The rates after a patch is persisted. They must be valid with the live changes and without.
     pub(in crate::broker) fn plan_rates<'a>(&self, patch: &'a Value) -> Result<Planned<'a>, Fault> {
-        self.plan(&lock(&self.rates.kept), patch)
+        self.plan(&self.rates.kept.lock(), patch)
     }
 
     fn plan<'a>(&self, kept: &Value, patch: &'a Value) -> Result<Planned<'a>, Fault> {
@@ -169,7 +168,7 @@ impl Settings {
         let (now, mut kept) = (self.limiter.rates().part(tenants.as_deref()), layers.kept());
         merge_patch::merge(&mut kept, patch);
         let lasting = patched(&layers.configured, &[&kept])?;
-        let were_unused = lock(&self.rates_misfits)[0].is_some();
+        let were_unused = self.rates_misfits.lock()[0].is_some();
         let rates = match were_unused {
             true => lasting,
             false => patched(&now, &[patch, &without_nulls(patch, &json!(layers.configured))])?,
@@ -178,12 +177,12 @@ impl Settings {
     }
 
     pub(in crate::broker) fn keep_rates<'a>(&self, patch: &'a Value, planned: Planned<'a>) {
-        let mut kept = lock(&self.rates.kept);
+        let mut kept = self.rates.kept.lock();
         // A live change may have come during the write.
         let (tenants, rates) = self.plan(&kept, patch).unwrap_or(planned);
         merge_patch::merge(&mut kept, patch);
-        lock(&self.rates_misfits)[0] = None;
-        if lock(&self.rates.live).is_empty() {
+        self.rates_misfits.lock()[0] = None;
+        if self.rates.live.lock().is_empty() {
             self.limiter.set(tenants.as_deref(), rates);
         } else {
             self.set_rates(&kept, tenants.as_deref());
@@ -192,7 +191,7 @@ impl Settings {
 
     /// Another node or a restore has persisted it.
     pub(in crate::broker) fn follow_rates_patch(&self, patch: &Value) {
-        let mut kept = lock(&self.rates.kept);
+        let mut kept = self.rates.kept.lock();
         let tenants = self.touched(&kept, patch);
         merge_patch::merge(&mut kept, patch);
         self.set_rates(&kept, tenants.as_deref());

@@ -381,7 +381,7 @@ impl Mover {
 
 /// Why a queue takes no publishes at present.
 pub(super) async fn refusal(queue: &Listed) -> Result<Option<String>, Fault> {
-    let explained = ask(&queue.owner, |answer| Command::Explain(queue.id, answer)).await?;
+    let explained = ask(&queue.owner, |answer| Command::explain(queue.id, answer)).await?;
     // A log that has failed is opened again by a publish. A full prefix takes what moves.
     let refuses = |why: &Waits| !matches!(why.reason, "delayed" | "storage" | "prefix_full");
     Ok(explained.publish.into_iter().find(refuses).map(|why| why.detail))

@@ -13,6 +13,7 @@ fn golden() -> Vec<(Record, &'static str)> {
         created_ms: 5,
         changed_ms: 6,
         first_id: None,
+        states_max_dead: false,
     };
     let declare = Record::Declare {
         id,
@@ -21,6 +22,7 @@ fn golden() -> Vec<(Record, &'static str)> {
         revision: 1,
         at_ms: 1_700_000_000_000,
         first_id: None,
+        states_max_dead: false,
     };
     vec![
         (

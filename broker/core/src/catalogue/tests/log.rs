@@ -21,11 +21,20 @@ fn a_record_that_does_not_fit_is_an_error_at_its_offset() {
         revision,
         at_ms: 0,
         first_id: None,
+        states_max_dead: false,
     };
     let elsewhere = |id, queue: &str, revision, data_dir| match declare(id, queue, revision) {
         Record::Declare { id, name, at_ms, .. } => {
             let settings = QueueSettings { data_dir, ..settings(500) };
-            Record::Declare { id, name, settings, revision, at_ms, first_id: None }
+            Record::Declare {
+                id,
+                name,
+                settings,
+                revision,
+                at_ms,
+                first_id: None,
+                states_max_dead: false,
+            }
         }
         other => other,
     };
@@ -38,6 +47,7 @@ fn a_record_that_does_not_fit_is_an_error_at_its_offset() {
             created_ms: 0,
             changed_ms: 0,
             first_id: None,
+            states_max_dead: false,
         })
     };
     for (record, reason) in [
@@ -245,25 +255,5 @@ proptest! {
         let byte = byte.index(record.len());
         record[byte] ^= change;
         let _ = written.load();
-    }
-}
-
-#[test]
-fn an_extra_setting_survives_a_released_declaration_and_a_compaction() {
-    let (mut written, mut config) =
-        (Written::new(), crate::api::QueueConfig::from(settings(30_000)));
-    config.extra.trial = 7;
-    let planned = written.catalogue.plan_declare_among(1, &name("a"), &config, None, 5);
-    let record = planned.unwrap().1.unwrap();
-    assert!(String::from_utf8(record.encode()).unwrap().contains(r#""settings":{"trial":7}"#));
-    written.catalogue.apply(&record).unwrap();
-    written.write(&record);
-    written.declare("a", &settings(500), Some(1));
-    written.compact();
-    for from in [0, 3] {
-        let loaded = written.load_from(from).unwrap();
-        let queue = loaded.entry(&name("a")).unwrap();
-        assert_eq!((queue.settings.lease_ms, queue.extra.trial), (500, 7));
-        assert_eq!(loaded.newer(queue.id), None);
     }
 }

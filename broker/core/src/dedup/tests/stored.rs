@@ -213,10 +213,10 @@ fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
     let headers = vec![("traceparent".into(), "1".into())];
     let message = crate::api::NewMessage { headers, ..crate::api::NewMessage::default() };
     let (mut index, content) = (marks(), Digests::new(KEY).content(&message));
-    let (_, earlier) = index.look_for(Q, "k".into(), (&message, content), true, 0);
+    let earlier = Digests::new(KEY).content_with_trace(&message).unwrap();
     assert_ne!(earlier, content);
     index.stored(Q, "k", DedupEntry { content: earlier, ..at(1) }, 0);
-    assert_eq!(index.look_for(Q, "k".into(), (&message, content), false, 0), (stored(1), content));
+    assert_eq!(index.look_for(Q, "k".into(), (&message, content), 0), stored(1));
 }
 
 #[test]

@@ -48,10 +48,6 @@ pub(super) fn store(
     // They were open when the setting was turned off.
     let runtime = shard.queues.get_mut(&queue);
     if let Some(runtime) = runtime.filter(|of| !of.has_groups && !batch.groups.is_empty()) {
-        if shard.shared.registry.has_older_nodes() {
-            let why = "the queue has groups, so all nodes must be upgraded first";
-            return drop(answer.send(Err(Fault::Invalid(why.into()))));
-        }
         runtime.has_groups = true;
     }
     let account = shard.memory.account();

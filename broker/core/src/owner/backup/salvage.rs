@@ -2,7 +2,7 @@
 
 use super::save::{self, begin_cut, end_cut};
 use crate::api::{QueueId, Seq};
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::event::{Entry, Stamp};
 use crate::owner::command::{Cut, Saved};
 use crate::owner::load::LoadedShard;
@@ -92,10 +92,10 @@ pub(crate) fn salvage(
 }
 
 /// A queue of which only the settings are left.
-pub(crate) fn lost(meta: &QueueEntry, why: String) -> (QueueId, Saved) {
+pub(crate) fn lost(meta: &QueueMeta, why: String) -> (QueueId, Saved) {
     let record = backup::Queue {
         name: meta.name.clone(),
-        settings: meta.config().with_restoring(None),
+        settings: meta.settings.with_restoring(None),
         paused: false,
         held_until_ms: None,
         next_id: 1,

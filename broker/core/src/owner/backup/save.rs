@@ -35,7 +35,7 @@ pub(super) fn begin_cut(
     let held_ms = state.held_ms(|| now);
     let record = backup::Queue {
         name: runtime.meta.name.clone(),
-        settings: runtime.meta.config().with_restoring(None),
+        settings: runtime.meta.settings.with_restoring(None),
         paused: state.paused(),
         held_until_ms: (held_ms > 0).then_some(now.wall_ms + held_ms),
         next_id: 0,

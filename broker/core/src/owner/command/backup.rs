@@ -7,15 +7,15 @@ use crate::logs::Store;
 use crate::outcome::Entry;
 use crate::state::Unfinished;
 use crate::state::pages::Summary;
-use crate::task::lock;
 use crate::tree::CollectTree;
+use parking_lot::Mutex;
 use plimsoll::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 #[derive(Debug)]
 pub(crate) enum BackupStep {
@@ -55,7 +55,7 @@ pub(crate) struct Pin {
 
 impl Pin {
     pub(in crate::owner) fn floor(&self, band: Band) -> Offset {
-        let (floors, others) = &*lock(&self.floors);
+        let (floors, others) = &*self.floors.lock();
         Offset(*floors.get(&band).unwrap_or(others))
     }
 
@@ -65,7 +65,7 @@ impl Pin {
 
     /// Lets go of what a reader at this bookmark does not need.
     pub(crate) fn advance(&self, cut: &Cut, at: &Bookmark) {
-        let (floors, others) = &mut *lock(&self.floors);
+        let (floors, others) = &mut *self.floors.lock();
         let left = cut
             .left(at)
             .map(|(band, range)| (band, range.start.max(*floors.get(&band).unwrap_or(others))));

@@ -7,8 +7,8 @@ impl Command {
     /// One that writes nothing counts as freeing space.
     pub(crate) const fn class(&self) -> Class {
         match self {
-            Self::Pause(..)
-            | Self::Redrive(..)
+            Self::Task(task) => task.class,
+            Self::Redrive(..)
             | Self::One(_, _, Deed::RunNow(_))
             | Self::Shard(ShardCommand::Hold(..))
             | Self::Schedule(_, ScheduleCommand::Pause(..) | ScheduleCommand::Run(..)) => {
@@ -23,15 +23,7 @@ impl Command {
             | Self::Throttle(_, ThrottleCommand::Declare(..)) => Class::FreesSpace,
             // A delivery ends only once, and no new ones begin.
             Self::Settle(..)
-            | Self::Fail(..)
-            | Self::AckWithResult(..)
-            | Self::TakeBack(..)
-            | Self::Undo(..)
-            | Self::UndoOthers(..)
-            | Self::Throttle(_, ThrottleCommand::Nack(..) | ThrottleCommand::NoteHold(..))
-            | Self::Throttle(_, ThrottleCommand::Postpone(..))
             | Self::Purge(..)
-            | Self::Reconcile(..)
             | Self::PurgeDead(..)
             | Self::RemoveMoved(..)
             | Self::One(_, _, Deed::Cancel(..) | Deed::Look(..) | Deed::Locate(_))
@@ -40,21 +32,8 @@ impl Command {
             | Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..))
             | Self::Shard(ShardCommand::Leased(_) | ShardCommand::Counts(..))
             | Self::Search(..)
-            | Self::Progress(..)
-            | Self::Running(..)
-            | Self::KnowsKeys(..)
-            | Self::CloseIfEmpty(..)
-            | Self::Peek(..)
             | Self::Dead(..)
-            | Self::PeekDead(..)
-            | Self::WhenDurable(..)
-            | Self::Survey(_)
-            | Self::NeededBytes(_)
-            | Self::Overdue(_)
-            | Self::Show(..)
-            | Self::Explain(..)
-            | Self::Workers(..)
-            | Self::Consumers(..) => Class::FreesSpace,
+            | Self::PeekDead(..) => Class::FreesSpace,
         }
     }
 }

@@ -163,7 +163,7 @@ impl Handoff {
         }
     }
 
-    /// Whether a drop undoes nothing, as for the deliveries of a node of an earlier version.
+    /// Whether a drop undoes nothing.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         matches!(self.0, Way::Final)

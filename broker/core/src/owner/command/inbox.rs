@@ -2,8 +2,9 @@
 
 use super::{Change, Command, HandoffOutcome, NOTHING, elsewhere};
 use crate::api::{Deleted, QueueTotals};
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most commands that wait for an owner.

@@ -26,19 +26,16 @@ pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
-    Balance, Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
-    Explained, ExtraSettings, Fault, FoundState, Ignored, MessageView, NewMessage, Paused,
-    PublishAnswer, Purged, QueueId, QueueView, Receive, Reconcile, Redriven, Running, Seq, Settled,
-    StoredMessage, Verb, Worker,
+    Cancelled, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions, Fault, FoundState,
+    MessageView, NewMessage, PublishAnswer, Purged, QueueId, Receive, Redriven, Seq, Settled, Verb,
 };
-use crate::catalogue::QueueEntry;
-use crate::dedup::Publisher;
+use crate::catalogue::QueueMeta;
 use crate::event::Place;
-use crate::name::ConsumerName;
+use crate::reserve::Class;
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Where an answer goes. Whoever asked may have left.
@@ -54,53 +51,50 @@ pub(crate) type Report = (String, Option<String>);
 pub(crate) enum Command {
     /// With the hashes of their contents, or none if the owner is to compute them.
     Publish(QueueId, (Vec<NewMessage>, Vec<u64>, Exemptions), Held, ReplyTo<Vec<PublishAnswer>>),
-    /// For each idempotency key, whether a publish with it would store nothing new.
-    KnowsKeys(QueueId, Publisher, Vec<Option<String>>, ReplyTo<Vec<bool>>),
-    /// If the queue is empty, it takes no message for as long as the sender keeps the other end of the pointer.
-    CloseIfEmpty(QueueId, Ignored, Weak<()>, ReplyTo<()>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),
-    Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
-    /// A nack or a rejection with a stack trace.
-    Fail(QueueId, Verb, Vec<String>, Option<Box<str>>, Arc<str>, ReplyTo<Vec<Settled>>),
-    /// Also says which deliveries are cancelled.
-    Progress(QueueId, Vec<Report>, ReplyTo<Vec<(Settled, bool)>>),
-    Running(QueueId, Vec<Seq>, ReplyTo<Vec<Running>>),
+    Settle(QueueId, Verb, Vec<String>, Notes, ReplyTo<Vec<Settled>>),
     Search(QueueId, Place, Option<FoundState>, ReplyTo<Option<Window>>),
-    /// So many messages, and at most so many bytes of each large payload.
-    Peek(QueueId, (usize, Option<usize>), ReplyTo<Vec<StoredMessage>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
     Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
     Purge(QueueId, bool, ReplyTo<Purged>),
-    Reconcile(QueueId, Reconcile, ReplyTo<Balance>),
     /// All dead messages, or those with these sorted numbers.
     PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),
     /// The same for those that have moved to other queues, which is no purge to tell of.
     RemoveMoved(QueueId, Vec<Seq>, ReplyTo<Purged>),
-    AckWithResult(QueueId, String, Arc<str>, ReplyTo<Vec<Settled>>),
-    /// Answered when all that was done before is durable.
-    WhenDurable(QueueId, ReplyTo<()>),
-    Survey(ReplyTo<()>),
-    NeededBytes(ReplyTo<u64>),
     One(QueueId, Seq, Deed),
-    TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
-    /// Deliveries that another node, or an earlier leader, has not passed on.
-    Undo(Leased, ReplyTo<()>),
-    /// A consumer's deliveries, except those with these receipts.
-    UndoOthers(QueueId, ConsumerName, Vec<String>, ReplyTo<()>),
-    Pause(QueueId, bool, ReplyTo<Paused>),
     Transfer(QueueId, Step),
-    /// The arrivals whose sender may have forgotten them, by number.
-    Overdue(ReplyTo<Vec<(plimsoll::Offset, Expected)>>),
     Throttle(QueueId, ThrottleCommand),
     Shard(ShardCommand),
     Schedule(QueueId, ScheduleCommand),
     Backup(QueueId, BackupStep),
-    Show(QueueId, ReplyTo<(QueueView, ExtraSettings, Balance)>),
-    Explain(QueueId, ReplyTo<Explained>),
-    Consumers(QueueId, ReplyTo<Vec<Consumer>>),
-    /// Of those of these queues that the shard has.
-    Workers(Arc<[QueueId]>, ReplyTo<Vec<Worker>>),
+    /// Any other operation. `owner::tasks` has them all.
+    Task(Task),
+}
+
+/// What a consumer says of the deliveries that it ends.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    pub(crate) error: Option<Box<str>>,
+    pub(crate) trace: Option<Arc<str>>,
+    pub(crate) result: Option<Arc<str>>,
+}
+
+/// An operation that no part of the owner has to look into before it runs.
+pub(crate) struct Task {
+    /// See [`Command::works_on`].
+    pub(super) queue: Option<QueueId>,
+    pub(super) class: Class,
+    /// Gets the owner, whose type is not known this far down, or why it is refused.
+    pub(super) run: Box<Run>,
+}
+
+type Run = dyn FnOnce(Result<&mut dyn Any, &Fault>) + Send + Sync;
+
+impl fmt::Debug for Task {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_struct("Task").field("queue", &self.queue).finish_non_exhaustive()
+    }
 }
 
 fn no<T>(answer: ReplyTo<T>, fault: &Fault) {
@@ -115,34 +109,20 @@ impl Command {
             Self::Schedule(_, ScheduleCommand::List(..) | ScheduleCommand::Show(..)) => None,
             Self::Publish(queue, ..)
             | Self::Schedule(queue, _)
-            | Self::KnowsKeys(queue, ..)
-            | Self::CloseIfEmpty(queue, ..)
             | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
-            | Self::Fail(queue, ..)
-            | Self::Progress(queue, ..)
-            | Self::Running(queue, ..)
             | Self::Search(queue, ..)
-            | Self::Peek(queue, ..)
             | Self::Dead(queue, ..)
             | Self::PeekDead(queue, ..)
             | Self::Redrive(queue, ..)
             | Self::Purge(queue, ..)
-            | Self::Reconcile(queue, ..)
             | Self::PurgeDead(queue, ..)
             | Self::RemoveMoved(queue, ..)
-            | Self::AckWithResult(queue, ..)
-            | Self::WhenDurable(queue, _)
             | Self::One(queue, ..)
-            | Self::TakeBack(queue, ..)
-            | Self::Undo(Leased { queue, .. }, _)
-            | Self::UndoOthers(queue, ..)
-            | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
-            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) | Self::NeededBytes(_) => None,
-            Self::Survey(_) | Self::Overdue(_) | Self::Shard(_) | Self::Backup(..) => None,
-            Self::Workers(..) => None,
+            Self::Shard(_) | Self::Backup(..) => None,
+            Self::Task(task) => task.queue,
         }
     }
 
@@ -157,41 +137,23 @@ impl Command {
     /// Answers that it was not done.
     pub(crate) fn refuse(self, fault: &Fault) {
         match self {
-            Self::Publish(_, _, _, answer) => no(answer, fault),
-            Self::KnowsKeys(.., answer) => no(answer, fault),
+            Self::Publish(.., answer) => no(answer, fault),
             Self::Receive(.., answer) => no(answer, fault),
-            Self::Settle(.., answer) | Self::AckWithResult(.., answer) => no(answer, fault),
-            Self::Fail(.., answer) => no(answer, fault),
-            Self::Progress(.., answer) => no(answer, fault),
-            Self::Running(.., answer) => no(answer, fault),
+            Self::Settle(.., answer) => no(answer, fault),
             Self::Search(.., answer) => no(answer, fault),
-            Self::Peek(_, _, answer) => no(answer, fault),
-            Self::Dead(_, _, _, answer) => no(answer, fault),
-            Self::PeekDead(_, _, _, answer) => no(answer, fault),
-            Self::Redrive(_, _, answer) => no(answer, fault),
-            Self::Purge(_, _, answer)
+            Self::Dead(.., answer) => no(answer, fault),
+            Self::PeekDead(.., answer) => no(answer, fault),
+            Self::Redrive(.., answer) => no(answer, fault),
+            Self::Purge(.., answer)
             | Self::PurgeDead(.., answer)
             | Self::RemoveMoved(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
-            Self::TakeBack(.., answer)
-            | Self::Undo(_, answer)
-            | Self::UndoOthers(.., answer)
-            | Self::WhenDurable(_, answer)
-            | Self::CloseIfEmpty(.., answer)
-            | Self::Survey(answer) => no(answer, fault),
-            Self::Pause(_, _, answer) => no(answer, fault),
-            Self::Reconcile(.., answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
-            Self::NeededBytes(answer) => no(answer, fault),
-            Self::Overdue(answer) => no(answer, fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Shard(command) => command.refuse(fault.clone()),
             Self::Schedule(_, command) => command.refuse(fault.clone()),
             Self::Backup(_, step) => step.refuse(fault.clone()),
-            Self::Show(_, answer) => no(answer, fault),
-            Self::Explain(_, answer) => no(answer, fault),
-            Self::Consumers(_, answer) => no(answer, fault),
-            Self::Workers(_, answer) => no(answer, fault),
+            Self::Task(task) => (task.run)(Err(fault)),
         }
     }
 }
@@ -200,7 +162,7 @@ impl Command {
 #[derive(Debug)]
 pub(crate) enum Change {
     /// There is a new queue, or it has other settings.
-    Declare(Box<QueueEntry>, ReplyTo<()>),
+    Declare(Box<QueueMeta>, ReplyTo<()>),
     /// A queue was deleted; forget it, and give its logs up.
     Delete(QueueId, ReplyTo<Deleted>),
 }

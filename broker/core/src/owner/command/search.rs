@@ -1,6 +1,6 @@
 //! The windows in which a queue is searched, and what its owner knows of one waiting message.
 
-use crate::api::{FoundMessage, FoundState, Hit, StoredMessage, Waits};
+use crate::api::{FoundMessage, FoundState, StoredMessage, Waits};
 use crate::event::Place;
 use crate::message::Matcher;
 use plimsoll::error::ReadError;
@@ -40,7 +40,7 @@ impl Wish {
         mut found: FoundMessage,
         stored: &StoredMessage,
         payload: &[u8],
-    ) -> Hit {
+    ) -> FoundMessage {
         (found.id, found.published_ms) = (stored.seq.to_string(), Some(stored.published_ms));
         if let Some(letter) =
             stored.content.dead_letter.as_ref().filter(|_| found.state != FoundState::Dead)
@@ -49,7 +49,7 @@ impl Wish {
             found.reason = Some(letter.reason.name().to_owned());
             found.error = found.error.or_else(|| letter.error.as_deref().map(String::from));
         }
-        let mut hit = Hit::from(found);
+        let mut hit = found;
         if self.shows_content {
             self.matcher.show_message(&mut hit, &stored.content, payload);
         }
@@ -60,7 +60,7 @@ impl Wish {
 /// What was read of a window.
 #[derive(Debug, Default)]
 pub(crate) struct Scanned {
-    pub(crate) found: Vec<(Place, Hit)>,
+    pub(crate) found: Vec<(Place, FoundMessage)>,
     /// A message was left out because it has the text only inside something longer.
     pub(crate) more_inside: bool,
     pub(crate) messages: u64,

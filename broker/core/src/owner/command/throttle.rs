@@ -1,7 +1,7 @@
 //! Commands about throttles.
 
 use super::ReplyTo;
-use crate::api::{ActiveThrottle, Declaration, Fault, HoldScope, QueueId, QueueThrottles, Settled};
+use crate::api::{ActiveThrottle, Declaration, Fault, QueueId, QueueThrottles};
 use crate::event::BucketId;
 use crate::throttle::Counts;
 use serde::{Deserialize, Serialize};
@@ -11,11 +11,6 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) enum ThrottleCommand {
     Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
-    /// Gives receipts back with a hold.
-    Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
-    /// Gives receipts back with an error and a delay, which uses no attempt. The flag says whether the delay is written.
-    Postpone(Box<(Vec<String>, (String, bool))>, Duration, ReplyTo<Vec<Settled>>),
-    NoteHold(String, Duration, ReplyTo<()>),
     View(ReplyTo<QueueThrottles>),
     Waiting(Select, ReplyTo<Vec<Waiting>>),
 }
@@ -24,8 +19,6 @@ impl ThrottleCommand {
     pub(in crate::owner) fn refuse(self, fault: Fault) {
         match self {
             Self::Declare(_, answer) => drop(answer.send(Err(fault))),
-            Self::NoteHold(.., answer) => drop(answer.send(Err(fault))),
-            Self::Nack(.., answer) | Self::Postpone(.., answer) => drop(answer.send(Err(fault))),
             Self::View(answer) => drop(answer.send(Err(fault))),
             Self::Waiting(_, answer) => drop(answer.send(Err(fault))),
         }

@@ -119,7 +119,7 @@ impl Deliveries {
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let at = shard.time.stamp();
-        if runtime.meta.extra.limits_ready() {
+        if runtime.meta.settings.limits_ready() {
             own.receivers.note_served(&waiter.ask, chosen.len(), shard.time.elapsed());
         }
         own.receivers.throughput.add(at.boot_ms, chosen.len() as u64);

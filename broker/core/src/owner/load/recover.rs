@@ -7,7 +7,7 @@ use super::high_water::HighWaterMarks;
 use super::memory::Needed;
 use crate::api::{Band, ByQueue, ID_GAP, QueueId, Seq, Turn};
 use crate::boot::Time;
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Key};
 use crate::event::{Entry, Place};
 use crate::logs::ends::{self, Extent};
@@ -92,7 +92,7 @@ impl LoadedShard {
 }
 
 /// A queue of the catalogue; and why it is not to be served, if a later version gave it settings that are not known.
-pub(crate) type Catalogued = (QueueEntry, Option<String>);
+pub(crate) type Catalogued = (QueueMeta, Option<String>);
 
 /// Why a queue is not served of which a later version has written events that are not known.
 const NEWER_EVENTS: &str = "a later version of Plimsoll has written events of this queue that this version cannot read: start that \

@@ -2,8 +2,7 @@
 
 use super::Sink;
 use crate::api::{
-    Balance, Counts, Explained, ExtraSettings, NoMessages, QueueId, QueueSummary, QueueView,
-    Receive, Turn, Waits,
+    Balance, Counts, Explained, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn, Waits,
 };
 use crate::audit::counted;
 use crate::logs::Log;
@@ -22,7 +21,7 @@ pub(crate) fn show(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-    answer: ReplyTo<(QueueView, ExtraSettings, Balance)>,
+    answer: ReplyTo<(QueueView, Balance)>,
 ) {
     let _ = answer.send(view(shard, deliveries, queue).ok_or_else(|| shard.no_queue(queue)));
 }
@@ -31,7 +30,7 @@ fn view(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-) -> Option<(QueueView, ExtraSettings, Balance)> {
+) -> Option<(QueueView, Balance)> {
     let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
     let meta = &runtime.meta;
     let view = QueueView {
@@ -51,7 +50,7 @@ fn view(
         delivered: runtime.totals.delivered,
         acked: runtime.totals.acked,
     };
-    Some((view, meta.extra.clone(), state.balance()))
+    Some((view, state.balance()))
 }
 
 /// Asks what a publish and a receive would be told now (Q7). Takes nothing, but counts as one decision of admission's.
@@ -199,7 +198,7 @@ fn explained(
     if state.retrying() > 0 && !unknown {
         explained.receive.push(retrying(state.retrying(), shard.state.error_of_retries(state)));
     }
-    let contradictions = settings.contradictions_with(&runtime.meta.extra);
+    let contradictions = settings.contradictions();
     if !contradictions.is_empty() {
         explained.also.push(Waits::new("settings", contradictions.join("; ")));
     }

@@ -15,8 +15,9 @@ use super::deliver::Deliveries;
 use super::publish::{self, Publishes};
 use super::shard::{Blocked, Shard};
 use crate::api::{QueueId, Waits};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use survey::{Oldest, SurveyTurn};
 
 /// What this part's work gives.

@@ -4,7 +4,6 @@ use super::{Observer, Sink};
 use crate::api::QueueId;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{Blocked, DEDUP_BYTES, Shard, report_share};
-use crate::task::lock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ impl Observer {
         shard.dedup.set_max_bytes(most.max(DEDUP_BYTES / 8));
         shard.stats.marks = shard.dedup.len() as u64;
         shard.stats.marks_dropped = shard.dedup.dropped();
-        *lock(&self.tally) = shard.stats;
+        *self.tally.lock() = shard.stats;
     }
 
     /// Tells those who read without asking whether a queue can be read and written, where that has changed.
@@ -104,7 +103,7 @@ impl Observer {
         shard.queues.values().for_each(|runtime| shard.shared.registry.forget(&runtime.meta));
         report_share(&shard.shared.in_flight, &mut shard.reported_in_flight, 0);
         report_share(&shard.shared.dedup_bytes, &mut self.dedup_bytes, 0);
-        lock(&self.tally).marks = 0;
+        self.tally.lock().marks = 0;
         self.report_blocked(shard, None);
     }
 }

@@ -1,7 +1,7 @@
 //! A search, one window of a lane at a time. The owner only says what a window holds. Another thread reads it.
 
 use super::Sink;
-use crate::api::{Band, Fault, Fit, FoundState, Hit, QueueId};
+use crate::api::{Band, Fault, Fit, FoundMessage, FoundState, QueueId};
 use crate::event::{Place, Stamp};
 use crate::feed::Kind;
 use crate::message::{self, Life, Reference};
@@ -165,7 +165,7 @@ fn describe(
     entry: Option<&PartEntry>,
     (millis, record): (u64, NewRecord<'_>),
     now: &Stamp,
-) -> Option<Hit> {
+) -> Option<FoundMessage> {
     let mut found = entry.map(|entry| entry.found.clone()).unwrap_or_default();
     if entry.is_none()
         && let left_ms @ 1.. = Life::delay(record.headers, millis).ok()?.left_ms(now)

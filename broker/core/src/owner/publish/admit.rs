@@ -313,7 +313,7 @@ impl Publishes {
         let within_share = self.within_share(shard, job, picks).unwrap_or(0);
         let Some(capacity) = self.capacity(shard, job.queue).map(|capacity| Capacity {
             within_share,
-            wanted: if capacity.extra.limits_ready() {
+            wanted: if capacity.settings.limits_ready() {
                 deliveries.wanted(shard, job.queue)
             } else {
                 0

@@ -1,6 +1,6 @@
 //! What a queue's own limits let in. Pure: all that is known is in [`Capacity`].
 
-use crate::api::{Counts, ExtraSettings, Overflow, QueueSettings, Turn, UNIQUE_DEPTH_MAX};
+use crate::api::{Counts, Overflow, QueueSettings, Turn, UNIQUE_DEPTH_MAX};
 use crate::owner::shard::Amount;
 
 /// How far a publish that may exceed the limits can do so. It covers all that can wait in one connection of AMQP.
@@ -26,7 +26,6 @@ pub(super) struct Replaced {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity<'a> {
     pub(super) settings: &'a QueueSettings,
-    pub(super) extra: &'a ExtraSettings,
     pub(super) counts: Counts,
     /// All that is stored and not dead.
     pub(super) stored: Amount,
@@ -120,8 +119,8 @@ impl Capacity<'_> {
         if max_bytes > 0 && ((!adds.is_nothing() && is_over()) || stuck) {
             return Some(Stop::Full { limit: "max_bytes", there: there.bytes, max: max_bytes });
         }
-        if self.extra.limits_ready() {
-            let (max, coming) = (self.extra.max_ready_bytes, self.staged.less(self.delaying));
+        if self.settings.limits_ready() {
+            let (max, coming) = (self.settings.max_ready_bytes, self.staged.less(self.delaying));
             let coming = coming.plus(more.less(later));
             if max > 0 && size > max {
                 return Some(Stop::TooLarge { len: size, max });
@@ -167,7 +166,7 @@ impl Capacity<'_> {
 
     /// How far the ready messages and `coming` are above their limits.
     pub(super) fn over_ready(&self, coming: Amount) -> Amount {
-        let ExtraSettings { max_ready, max_ready_bytes: max, .. } = *self.extra;
+        let QueueSettings { max_ready, max_ready_bytes: max, .. } = *self.settings;
         let bytes = if max == 0 { u64::MAX } else { max };
         self.ready().plus(coming).less(Amount { messages: max_ready.unwrap_or(u64::MAX), bytes })
     }
@@ -176,10 +175,10 @@ impl Capacity<'_> {
     fn stop_ready(&self, coming: Amount, more: Amount, margin: Amount) -> Option<Stop> {
         let (there, over) =
             (self.ready().plus(coming), self.over_ready(coming.plus(more)).less(margin));
-        if let Some(max) = self.extra.max_ready.filter(|_| over.messages > 0) {
+        if let Some(max) = self.settings.max_ready.filter(|_| over.messages > 0) {
             return Some(Stop::Full { limit: "max_ready", there: there.messages, max });
         }
-        let (limit, max) = ("max_ready_bytes", self.extra.max_ready_bytes);
+        let (limit, max) = ("max_ready_bytes", self.settings.max_ready_bytes);
         (over.bytes > 0).then_some(Stop::Full { limit, there: there.bytes, max })
     }
 
@@ -193,7 +192,7 @@ impl Capacity<'_> {
 
     /// The size of the largest message that can ever fit.
     pub(crate) fn largest(&self) -> u64 {
-        let limits = [self.settings.max_bytes, self.extra.max_ready_bytes];
+        let limits = [self.settings.max_bytes, self.settings.max_ready_bytes];
         limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX)
     }
 
@@ -219,8 +218,8 @@ impl Capacity<'_> {
         let (there, max) = match limit {
             "max_messages" => (self.stored.messages, self.settings.max_messages),
             "max_bytes" => (self.stored.bytes, self.settings.max_bytes),
-            "max_ready" => (self.counts.ready, self.extra.max_ready.unwrap_or(0)),
-            "max_ready_bytes" => (self.ready().bytes, self.extra.max_ready_bytes),
+            "max_ready" => (self.counts.ready, self.settings.max_ready.unwrap_or(0)),
+            "max_ready_bytes" => (self.ready().bytes, self.settings.max_ready_bytes),
             "max_delayed" => (self.counts.delayed, self.settings.max_delayed),
             _ => (self.counts.depth(), self.settings.max_queue_depth),
         };
@@ -252,7 +251,6 @@ mod tests {
         let amount = |messages| Amount { messages, bytes: messages * 10 };
         Capacity {
             settings,
-            extra: Box::leak(Box::default()),
             wanted: 0,
             counts: Counts { ready, in_flight, ..Counts::default() },
             stored: amount(ready + in_flight),
@@ -340,15 +338,15 @@ mod tests {
 
     #[test]
     fn limits_on_ready_messages_leave_out_what_is_held_or_wanted() {
-        let [reject, drops] = [Overflow::Reject, Overflow::DropOldest].map(|of| settings(0, 0, of));
-        let extra =
-            &ExtraSettings { max_ready: Some(4), max_ready_bytes: 50, ..Default::default() };
-        let queue = Capacity { extra, ..capacity(&reject, 2, 9, 1) };
+        let [reject, drops] = [Overflow::Reject, Overflow::DropOldest].map(|overflow| {
+            QueueSettings { max_ready: Some(4), max_ready_bytes: 50, ..settings(0, 0, overflow) }
+        });
+        let queue = capacity(&reject, 2, 9, 1);
         assert_eq!(queue.fits(Turn::Arrival, [10; 3]), (1, full("max_ready", 4, 4)));
         assert_eq!(queue.fits(Turn::Arrival, [21]), (0, full("max_ready_bytes", 30, 50)));
         assert_eq!(queue.fits(Turn::Due, [10; 3]).1, None);
         assert_eq!(Capacity { wanted: 8, ..queue }.fits(Turn::Arrival, [10; 9]).0, 7);
-        let queue = Capacity { extra, ..capacity(&drops, 6, 9, 0) };
+        let queue = capacity(&drops, 6, 9, 0);
         assert_eq!(
             queue.fits(Turn::Arrival, [50, 51]),
             (1, Some(Stop::TooLarge { len: 51, max: 50 }))

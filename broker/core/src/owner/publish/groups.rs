@@ -38,7 +38,7 @@ pub(super) fn prepare(
 
 fn prepare_one(runtime: &Runtime, state: &Queue, message: &mut NewMessage) -> Result<(), Fault> {
     if message.dead_letter.is_none() && is_moving(message) {
-        let size_if_away = |id| state.size_if_away(id).filter(|_| runtime.meta.extra.groups);
+        let size_if_away = |id| state.size_if_away(id).filter(|_| runtime.meta.settings.groups);
         rejoin(message, runtime.meta.id, |member| state.misses_member(member), size_if_away);
         return Ok(());
     }
@@ -107,7 +107,7 @@ impl Gathered {
         }
         if let Some(new) = role.follower {
             if role.member.is_none()
-                && shard.queues.get(&queue).is_some_and(|of| !of.meta.extra.groups)
+                && shard.queues.get(&queue).is_some_and(|of| !of.meta.settings.groups)
             {
                 return Verdict::Refuse(Fault::GroupsOff);
             }

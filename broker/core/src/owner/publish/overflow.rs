@@ -37,7 +37,6 @@ impl Publishes {
         let (publishing, counts) = (self.queues.get(&queue)?, state.counts());
         Some(Capacity {
             settings: &runtime.meta.settings,
-            extra: &runtime.meta.extra,
             counts,
             stored: Amount::stored_in(state),
             held: Amount { messages: counts.in_flight + counts.delayed, bytes: state.held_bytes() },

@@ -51,8 +51,7 @@ pub(super) fn look_ahead(
             Some(key) => {
                 let hash = job.hashes.get(at).copied();
                 let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
-                let is_mixed = shard.shared.registry.has_older_nodes();
-                shard.dedup.look_for(job.queue, key, (message, hash), is_mixed, now)
+                (shard.dedup.look_for(job.queue, key, (message, hash), now), hash)
             }
         };
         let look = match look {

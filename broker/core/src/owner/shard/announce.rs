@@ -84,9 +84,17 @@ pub(super) fn each_delivery(event: &Event, mut with: impl FnMut(&DeliveryId)) {
 }
 
 impl<D: Sink> Shard<D> {
-    /// The next ack has this result for its publisher.
-    pub(crate) fn set_result(&mut self, result: Option<Arc<str>>) {
-        self.announcer.result = result;
+    /// The messages that `settle` ends get this result or this stack trace.
+    pub(crate) fn with_notes<T>(
+        &mut self,
+        result: Option<Arc<str>>,
+        trace: Option<Arc<str>>,
+        settle: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        (self.announcer.result, self.announcer.trace) = (result, trace);
+        let done = settle(self);
+        (self.announcer.result, self.announcer.trace) = (None, None);
+        done
     }
 
     /// The messages that `end` finishes get this as the error of their outcomes.
@@ -94,11 +102,6 @@ impl<D: Sink> Shard<D> {
         self.announcer.why = Some(why);
         end(self);
         self.announcer.why = None;
-    }
-
-    /// The next nack or rejection has this stack trace.
-    pub(crate) fn set_trace(&mut self, trace: Option<Arc<str>>) {
-        self.announcer.trace = trace;
     }
 
     /// Traces have a log of their own, which is refused with publishes. So they never take the space that events need.

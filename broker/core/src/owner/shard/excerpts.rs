@@ -46,10 +46,8 @@ impl<D: Sink> Shard<D> {
     where
         D: From<Box<ReadExcerpts>>,
     {
-        let (queue, receipts) = match &command {
-            Command::Settle(queue, Verb::Ack, receipts, ..) => (*queue, &receipts[..]),
-            Command::AckWithResult(queue, receipt, ..) => (*queue, std::slice::from_ref(receipt)),
-            _ => return Some(command),
+        let &Command::Settle(queue, Verb::Ack, ref receipts, ..) = &command else {
+            return Some(command);
         };
         let state = self.keeps_outcomes(queue).then(|| self.state.queue(queue));
         let Some(state) = state.flatten() else { return Some(command) };

@@ -7,10 +7,11 @@ use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::{Log, Reader};
 use crate::message::{self, MessageHead};
 use crate::young::{Slot, Young};
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll::error::ReadError;
 use plimsoll::{LogName, NewRecord, Offset, Record};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The owner changes it, and threads that read look into it.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +23,7 @@ impl SharedUnmoved {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Young> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

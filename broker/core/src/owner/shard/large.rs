@@ -2,7 +2,7 @@
 
 use super::logs::no_space;
 use super::{Shared, VolumeSize};
-use crate::api::{Fault, NewMessage, PAYLOAD_CEILING};
+use crate::api::{Fault, NewMessage};
 use crate::message::long_envelope;
 use crate::share::{MemoryAccount, Oversize, Pool, Use};
 use plimsoll::Node;
@@ -59,11 +59,8 @@ impl LargeMessages {
 }
 
 impl Shared {
-    /// While a cluster may have a node of an earlier version, a record takes all that this version stores.
     pub(crate) fn needs_parts(&self, message: &NewMessage) -> bool {
-        let len = message.payload.len();
-        len > self.large.inline_max && (len > PAYLOAD_CEILING || !self.registry.has_older_nodes())
-            || long_envelope(message).is_some()
+        message.payload.len() > self.large.inline_max || long_envelope(message).is_some()
     }
 }
 

@@ -55,7 +55,7 @@ use super::command::Tally;
 use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};
 use crate::audit::Action;
 use crate::boot::Time;
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::dedup::DedupIndex;
 use crate::logs::{Log, Store};
 use crate::name::QueueName;
@@ -257,12 +257,12 @@ impl<D: Sink> Shard<D> {
     }
 
     /// A queue is new, or has other settings.
-    pub(super) fn declare(&mut self, meta: QueueEntry) {
+    pub(super) fn declare(&mut self, meta: QueueMeta) {
         self.state.add(meta.id, &meta.settings);
         self.dedup.configure(meta.id, &meta.settings);
         match self.queues.get_mut(&meta.id) {
             Some(runtime) => {
-                runtime.has_groups |= meta.extra.groups;
+                runtime.has_groups |= meta.settings.groups;
                 runtime.settings_memory = crate::state::memory::of_settings(&meta.settings);
                 runtime.meta = meta;
             }

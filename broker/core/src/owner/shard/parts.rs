@@ -9,12 +9,13 @@ use crate::logs::{self, Log, NotWhole, Store, Ticket};
 use crate::message::{Reference, long_envelope};
 use crate::reserve::{Account, Class};
 use crate::state::HAS_PARTS;
-use crate::task::{lock, on_other_thread};
+use crate::task::on_other_thread;
+use parking_lot::{Mutex, MutexGuard};
 use plimsoll::error::{AppendError, OpenError, ReadError, Stopped};
 use plimsoll::permit::Decision;
 use plimsoll::{NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -60,25 +61,25 @@ impl Usage {
 impl PartsLog {
     pub(crate) fn add(&self, number: u32, log: Log) -> Volume {
         let volume = Volume { number, log };
-        lock(&self.volumes).insert(number, volume.clone());
+        self.volumes.lock().insert(number, volume.clone());
         volume
     }
 
     pub(crate) fn volume(&self, number: u32) -> Option<Volume> {
-        lock(&self.volumes).get(&number).cloned()
+        self.volumes.lock().get(&number).cloned()
     }
 
     pub(crate) fn volumes(&self) -> Vec<Volume> {
-        lock(&self.volumes).values().cloned().collect()
+        self.volumes.lock().values().cloned().collect()
     }
 
     pub(crate) fn last(&self) -> Option<Volume> {
-        lock(&self.volumes).values().next_back().cloned()
+        self.volumes.lock().values().next_back().cloned()
     }
 
     /// Whether a later volume has parts. Only then may this one be deleted, or its name could be used again.
     pub(crate) fn is_sealed(&self, number: u32) -> bool {
-        lock(&self.volumes).range(number + 1..).any(|(_, of)| of.log.durable() > Offset::ZERO)
+        self.volumes.lock().range(number + 1..).any(|(_, of)| of.log.durable() > Offset::ZERO)
     }
 
     pub(crate) fn is_deleted(&self, number: u32) -> bool {
@@ -87,13 +88,13 @@ impl PartsLog {
 
     /// Deletes a sealed volume. Blocks.
     pub(crate) fn delete(&self, store: &Store, volume: &Volume) -> Result<(), String> {
-        lock(&self.volumes).remove(&volume.number);
+        self.volumes.lock().remove(&volume.number);
         let deleted = store.delete(volume.log.name().as_str());
         deleted.inspect_err(|_| drop(self.add(volume.number, volume.log.clone())))
     }
 
     pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
-        lock(&self.usage)
+        self.usage.lock()
     }
 
     /// The bytes of all parts of a message. None if one is damaged, missing or freed. Blocks.

@@ -6,7 +6,7 @@ use crate::api::{
     Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
 };
 use crate::bounds;
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::logs::Log;
 use crate::message::{Life, Reference};
@@ -205,7 +205,7 @@ pub(crate) struct HeldBack {
 /// A queue.
 #[derive(Debug)]
 pub(crate) struct Runtime {
-    pub(crate) meta: QueueEntry,
+    pub(crate) meta: QueueMeta,
     /// It takes groups, or may still have some.
     pub(crate) has_groups: bool,
     /// Why nothing is done here: a later version has written what is not known.
@@ -236,9 +236,9 @@ pub(crate) struct Runtime {
 }
 
 impl Runtime {
-    pub(crate) fn new(meta: QueueEntry) -> Self {
+    pub(crate) fn new(meta: QueueMeta) -> Self {
         Self {
-            has_groups: meta.extra.groups,
+            has_groups: meta.settings.groups,
             settings_memory: crate::state::memory::of_settings(&meta.settings),
             meta,
             newer: None,
@@ -275,12 +275,12 @@ impl Runtime {
 
     /// It does so beyond a limit on its ready messages.
     pub(crate) fn drops_ready(&self) -> bool {
-        self.drops() && self.meta.extra.limits_ready()
+        self.drops() && self.meta.settings.limits_ready()
     }
 
     /// What it drops is dead, and not gone.
     pub(crate) fn keeps_dropped(&self) -> bool {
-        self.meta.settings.dead_letter_queue.is_some() || self.meta.extra.dead_letter_dropped
+        self.meta.settings.dead_letter_queue.is_some() || self.meta.settings.dead_letter_dropped
     }
 
     /// A start reads its messages, for their unique keys or their groups.

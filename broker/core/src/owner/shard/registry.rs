@@ -8,7 +8,7 @@ use crate::api::{
 };
 use crate::audit::counted;
 use crate::boot::Time;
-use crate::catalogue::QueueEntry;
+use crate::catalogue::QueueMeta;
 use crate::logs;
 use crate::name::QueueName;
 use crate::owner::command::{Handle, Pin, Pins};
@@ -16,11 +16,11 @@ use crate::script::{Failing, Pool, QueueScript};
 use crate::share::{Charge, MemoryAccount, StateBytes, StoredBytes, Use};
 use crate::state::Queue;
 use crate::state::memory::{LOG, QUEUE};
-use crate::task::lock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// A queue as everybody may see it.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ pub(crate) struct Letters {
 impl Letters {
     /// To which queue.
     pub(crate) fn to(&self) -> Option<QueueName> {
-        lock(&self.to).clone()
+        self.to.lock().clone()
     }
 
     /// Some are on their way, or were when their owner last told.
@@ -91,19 +91,19 @@ impl Letters {
 
     fn set(&self, settings: &QueueSettings) {
         let name = settings.dead_letter_queue.as_deref().filter(|_| settings.restoring.is_none());
-        *lock(&self.to) = name.and_then(|name| QueueName::new(name).ok());
+        *self.to.lock() = name.and_then(|name| QueueName::new(name).ok());
     }
 
     /// They wait for that, or for nothing.
     pub(crate) fn wait(&self, why: Option<String>, now_ms: u64) {
-        let mut waits = lock(&self.waits);
+        let mut waits = self.waits.lock();
         let since = waits.as_ref().map_or(now_ms, |(since, _)| *since);
         *waits = why.map(|why| (since, why));
     }
 
     /// Why they wait, and since when.
     pub(crate) fn waits(&self) -> Option<(u64, String)> {
-        lock(&self.waits).clone()
+        self.waits.lock().clone()
     }
 }
 
@@ -148,7 +148,7 @@ impl Listed {
     }
 
     pub(crate) fn webhook(&self) -> MutexGuard<'_, WebhookState> {
-        lock(&self.webhook)
+        self.webhook.lock()
     }
 
     pub(crate) fn summary(&self, name: &QueueName) -> QueueSummary {
@@ -168,14 +168,14 @@ impl Listed {
     }
 
     pub(crate) fn totals(&self) -> QueueTotals {
-        lock(&self.activity).totals
+        self.activity.lock().totals
     }
 
     /// `now` is as for [`Figures::new`].
     pub(crate) fn figures(&self, name: &QueueName, now: (u64, u64, u64)) -> Figures {
-        let (summary, mut surveyed) = (self.summary(name), lock(&self.activity).surveyed.clone());
+        let (summary, mut surveyed) = (self.summary(name), self.activity.lock().surveyed.clone());
         self.complete(&summary, &mut surveyed.explained, now);
-        let activity = lock(&self.activity);
+        let activity = self.activity.lock();
         Figures::new(summary, (activity.totals, &activity.trail), surveyed, now)
     }
 
@@ -186,11 +186,11 @@ impl Listed {
         explained: &mut Explained,
         now: (u64, u64, u64),
     ) {
-        if let Some((_, limit, max)) = lock(&self.full).filter(|_| !explained.has(Concern::Full)) {
+        if let Some((_, limit, max)) = self.full.lock().filter(|_| !explained.has(Concern::Full)) {
             let detail = format!("it has refused publishes, and is still near {max} ({limit})");
             explained.publish.push(Waits::new("queue_full", detail));
         }
-        if let Some((_, missing)) = *lock(&self.missing) {
+        if let Some((_, missing)) = *self.missing.lock() {
             let detail = format!(
                 "its balance lacks {}",
                 counted(missing.unsigned_abs(), "confirmed message")
@@ -199,13 +199,13 @@ impl Listed {
         }
         let letters = self.letters.waits();
         explained.dead_letters.extend(letters.map(|(_, why)| Waits::new("dead_letter_queue", why)));
-        let activity = lock(&self.activity);
+        let activity = self.activity.lock();
         explained.also.extend(activity::trends(summary, &activity.trail, &activity.surveyed, now));
     }
 
     /// Its last day or its last ten minutes, and the second at which its history began.
     pub(crate) fn series(&self, second: u64, step: u64, is_day: bool) -> (Series, Option<u64>) {
-        let trail = &lock(&self.activity).trail;
+        let trail = &self.activity.lock().trail;
         (
             if is_day { trail.day_series(second, step) } else { trail.series(second, step) },
             trail.began(),
@@ -213,19 +213,19 @@ impl Listed {
     }
 
     pub(crate) fn script(&self) -> Option<Arc<QueueScript>> {
-        lock(&self.script).clone()
+        self.script.lock().clone()
     }
 
     /// A script that stays the same keeps its failures.
-    fn configure(&self, pool: &Arc<Pool>, meta: &QueueEntry) {
+    fn configure(&self, pool: &Arc<Pool>, meta: &QueueMeta) {
         let settings = &meta.settings;
-        self.payload_max.store(meta.extra.max_payload_bytes, Ordering::Relaxed);
+        self.payload_max.store(meta.settings.max_payload_bytes, Ordering::Relaxed);
         let takes_delays = settings.ordering_key.is_empty() && settings.delay_header.is_none();
         self.keeps_countdowns
             .store(takes_delays && !settings.throttles.is_empty(), Ordering::Relaxed);
         self.letters.set(settings);
         self.webhook().0 = settings.webhook.clone().map(Arc::from);
-        let mut script = lock(&self.script);
+        let mut script = self.script.lock();
         if script.as_deref().map(QueueScript::source) != settings.on_enqueue.as_deref() {
             let new = |source| Arc::new(QueueScript::new(Arc::clone(pool), source));
             *script = settings.on_enqueue.clone().map(new);
@@ -247,12 +247,12 @@ impl Listed {
 
     /// It cannot be read or written: its counts are not known.
     pub(crate) fn is_troubled(&self) -> bool {
-        lock(&self.trouble).is_some()
+        self.trouble.lock().is_some()
     }
 
     /// Why the queue cannot be read or written.
     pub(crate) fn trouble(&self) -> Option<String> {
-        lock(&self.trouble).as_ref().map(|(_, why)| why.clone())
+        self.trouble.lock().as_ref().map(|(_, why)| why.clone())
     }
 }
 
@@ -288,8 +288,6 @@ pub(crate) struct Registry {
     trails: Mutex<Option<Charge>>,
     /// A node of the cluster is away, and may still give deliveries back.
     pub(crate) awaits_node: AtomicBool,
-    /// Set until all nodes of the cluster are known to read format 3.
-    is_mixed: AtomicBool,
     /// Set until all nodes of the cluster are known to read format 4.
     pub(crate) awaits_format_4: AtomicBool,
     /// The retention for all queues, once it applies.
@@ -311,29 +309,21 @@ impl Registry {
         self.arguments.get().is_some_and(|all| all.has(queue, "x-dead-letter-exchange"))
     }
 
-    pub(crate) fn set_older_nodes(&self, has_any: bool) {
-        self.is_mixed.store(has_any, Ordering::Relaxed);
-    }
-
     pub(crate) fn may_have_format_3(&self) -> bool {
         self.awaits_format_4.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_older_nodes(&self) -> bool {
-        self.is_mixed.load(Ordering::Relaxed)
-    }
-
     pub(in crate::owner) fn pin(&self, id: QueueId) -> Option<Arc<Pin>> {
-        let pins = lock(&self.pins).upgrade()?;
-        lock(&pins).get(&id).cloned()
+        let pins = self.pins.lock().upgrade()?;
+        pins.lock().get(&id).cloned()
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Queues> {
-        self.queues.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, Queues> {
+        self.queues.read()
     }
 
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, Queues> {
-        self.queues.write().unwrap_or_else(PoisonError::into_inner)
+    fn write(&self) -> parking_lot::RwLockWriteGuard<'_, Queues> {
+        self.queues.write()
     }
 
     pub(crate) fn find(&self, name: &QueueName) -> Result<Arc<Listed>, Fault> {
@@ -341,8 +331,8 @@ impl Registry {
     }
 
     /// A queue is there, or has another revision.
-    pub(crate) fn put(&self, meta: &QueueEntry, owner: &Handle) {
-        self.highest_payload_max.fetch_max(meta.extra.max_payload_bytes, Ordering::Relaxed);
+    pub(crate) fn put(&self, meta: &QueueMeta, owner: &Handle) {
+        self.highest_payload_max.fetch_max(meta.settings.max_payload_bytes, Ordering::Relaxed);
         self.tenancy.add_queue(meta.id.0, meta.name.as_str(), meta.settings.restoring.is_some());
         let mut queues = self.write();
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
@@ -360,7 +350,7 @@ impl Registry {
         if let Some(listed) = queues.by_name.remove(name) {
             queues.by_id.remove(&listed.id);
             self.tenancy.remove_queue(listed.id.0);
-            lock(&self.jobs).remove_queue(listed.id);
+            self.jobs.lock().remove_queue(listed.id);
             self.count_stored(name, &listed, || 0);
         }
     }
@@ -405,7 +395,7 @@ impl Registry {
         kind: fn(StateBytes) -> u64,
     ) -> Option<u64> {
         let empty = StateBytes { entries: 0, queues: QUEUE + LOG };
-        self.sum_of_tenant(queue, &|listed| kind(lock(&listed.activity).memory.plus(empty)))
+        self.sum_of_tenant(queue, &|listed| kind(listed.activity.lock().memory.plus(empty)))
     }
 
     fn sum_of_tenant(&self, queue: &QueueName, amount: &dyn Fn(&Listed) -> u64) -> Option<u64> {
@@ -459,7 +449,7 @@ impl Registry {
         }
         listed.paused.store(state.paused(), Ordering::Relaxed);
         listed.letters.moving.store(state.transfer().is_some(), Ordering::Relaxed);
-        let mut activity = lock(&listed.activity);
+        let mut activity = listed.activity.lock();
         let totals = runtime.totals;
         (activity.totals, activity.memory) = (totals, runtime.memory);
         let count = queues.by_id.len();
@@ -468,13 +458,13 @@ impl Registry {
     }
 
     /// Another node owns a queue, so nothing is known of it here.
-    pub(crate) fn forget(&self, meta: &QueueEntry) {
+    pub(crate) fn forget(&self, meta: &QueueMeta) {
         let mut queues = self.write();
         let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
         self.count_stored(&meta.name, &old, || 0);
         let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
-        *lock(&listed.letters.to) = old.letters.to();
-        *lock(&listed.script) = old.script();
+        *listed.letters.to.lock() = old.letters.to();
+        *listed.script.lock() = old.script();
         // Any node checks signatures, not only the owner.
         listed.webhook().clone_from(&old.webhook());
         listed.payload_max.store(old.payload_max().unwrap_or(0), Ordering::Relaxed);
@@ -483,7 +473,7 @@ impl Registry {
 
     pub(crate) fn report_surveyed(&self, id: QueueId, mut surveyed: Surveyed) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            let last = &mut lock(&listed.activity).surveyed;
+            let last = &mut listed.activity.lock().surveyed;
             if surveyed.explained.problems().any(|(concern, _)| last.explained.has(concern)) {
                 surveyed.concerned_since_ms = last.concerned_since_ms;
             }
@@ -501,8 +491,8 @@ impl Registry {
     }
 
     pub(crate) fn charge_trails(&self) {
-        let bytes = self.all().iter().map(|(_, listed)| lock(&listed.activity).trail.bytes()).sum();
-        *lock(&self.trails) = Some(self.memory.charge(Use::History, bytes));
+        let bytes = self.all().iter().map(|(_, listed)| listed.activity.lock().trail.bytes()).sum();
+        *self.trails.lock() = Some(self.memory.charge(Use::History, bytes));
     }
 
     /// All queues at a glance, by name.
@@ -543,7 +533,7 @@ impl Registry {
 
     /// Some queue names this one as its dead-letter queue.
     pub(crate) fn takes_letters(&self, name: &QueueName) -> bool {
-        self.read().by_id.values().any(|(_, of)| lock(&of.letters.to).as_ref() == Some(name))
+        self.read().by_id.values().any(|(_, of)| of.letters.to.lock().as_ref() == Some(name))
     }
 
     /// Queues whose dead messages are to be moved, or are on their way.
@@ -551,7 +541,7 @@ impl Registry {
         let queues = self.read();
         let has = |listed: &&(QueueName, Arc<Listed>)| {
             let Listed { letters, dead, .. } = &*listed.1;
-            letters.moving() || (dead.load(Ordering::Relaxed) > 0 && lock(&letters.to).is_some())
+            letters.moving() || (dead.load(Ordering::Relaxed) > 0 && letters.to.lock().is_some())
         };
         queues.by_id.values().filter(has).cloned().collect()
     }
@@ -559,14 +549,14 @@ impl Registry {
     /// An owner tells that a queue refuses publishes, by which limit and since when; or that it has room again.
     pub(crate) fn report_full(&self, id: QueueId, full: Option<(u64, &'static str, u64)>) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            *lock(&listed.full) = full;
+            *listed.full.lock() = full;
         }
     }
 
     pub(crate) fn full(&self) -> Vec<FullQueue> {
         let queues = self.read();
         let full = queues.by_name.iter().filter_map(|(name, listed)| {
-            let full = *lock(&listed.full);
+            let full = *listed.full.lock();
             let (since_ms, limit, max) = full?;
             Some(FullQueue { name: name.clone(), since_ms, limit, max })
         });
@@ -577,14 +567,14 @@ impl Registry {
     pub(crate) fn report_trouble(&self, id: QueueId, why: Option<&str>, now_ms: u64) {
         let queues = self.read();
         let Some((_, listed)) = queues.by_id.get(&id) else { return };
-        let mut trouble = lock(&listed.trouble);
+        let mut trouble = listed.trouble.lock();
         let since = trouble.as_ref().map_or(now_ms, |(since, _)| *since);
         *trouble = why.map(|why| (since, why.to_owned()));
     }
 
     /// An owner tells that its shard has begun, or ceased, to refuse workers.
     pub(crate) fn report_blocked(&self, shard: u8, before: Option<Blocked>, now: Option<Blocked>) {
-        let mut all = lock(&self.blocked);
+        let mut all = self.blocked.lock();
         if let Some(at) =
             all.iter().position(|(own, cause)| (*own, Some(*cause)) == (shard, before))
         {
@@ -594,14 +584,14 @@ impl Registry {
     }
 
     pub(crate) fn blocked_shards(&self) -> Vec<(u8, Blocked)> {
-        lock(&self.blocked).clone()
+        self.blocked.lock().clone()
     }
 
     /// Queues that cannot be read or written, by name: why, and since when.
     pub(crate) fn troubled(&self) -> Vec<(QueueName, String, u64)> {
         let queues = self.read();
         let troubled = queues.by_name.iter().filter_map(|(name, listed)| {
-            let (since, why) = lock(&listed.trouble).clone()?;
+            let (since, why) = listed.trouble.lock().clone()?;
             Some((name.clone(), why, since))
         });
         troubled.collect()
@@ -611,7 +601,7 @@ impl Registry {
     pub(crate) fn report_missing(&self, id: QueueId, missing: i64, now_ms: u64) -> bool {
         let queues = self.read();
         let Some((name, listed)) = queues.by_id.get(&id) else { return false };
-        let mut known = lock(&listed.missing);
+        let mut known = listed.missing.lock();
         let (since_ms, before) = known.unwrap_or((now_ms, 0));
         if missing != 0 && missing != before {
             tracing::error!(queue = %name, missing, "confirmed messages are missing; the queue keeps its files until `plimsoll queue reconcile`");
@@ -635,7 +625,7 @@ impl Registry {
     pub(crate) fn unbalanced(&self) -> Vec<(QueueName, i64, u64)> {
         let queues = self.read();
         let unbalanced = queues.by_name.iter().filter_map(|(name, listed)| {
-            lock(&listed.missing).map(|(since_ms, missing)| (name.clone(), missing, since_ms))
+            listed.missing.lock().map(|(since_ms, missing)| (name.clone(), missing, since_ms))
         });
         unbalanced.collect()
     }

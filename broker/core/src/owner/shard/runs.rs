@@ -7,7 +7,6 @@ use crate::api::{Delivered, IdHasher, NewMessage, QueueId, Seq, job_header};
 use crate::event::{DeliveryId, End, Event, Stamp, ThrottleEvent};
 use crate::name::{ConsumerName, QueueName};
 use crate::share::{Charge, MemoryAccount, Use};
-use crate::task::lock;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -62,11 +61,11 @@ impl Runs {
         for Delivered { message, attempts, .. } in messages {
             let content = &message.content;
             let Some((header, name)) = job_header(&content.headers) else { continue };
-            let names = names.get_or_insert_with(|| lock(&registry.jobs));
+            let names = names.get_or_insert_with(|| registry.jobs.lock());
             let job = names.find(queue.0, name);
             let job =
                 job.unwrap_or_else(|| names.add(queue, name, content.owner(), &registry.tenancy));
-            let (mut record, mut since_ms) = (lock(&job.record), at.boot_ms);
+            let (mut record, mut since_ms) = (job.record.lock(), at.boot_ms);
             let ready_since = message.published_ms.saturating_add(content.delay_ms);
             record.deliver(
                 at.wall_ms,
@@ -124,7 +123,7 @@ impl Runs {
     fn settle(&mut self, message: (QueueId, Seq), ending: Ending<'_>, now: Stamp) {
         if let Some(Run { job, worker, since_ms }) = self.all.remove(&message) {
             let run_ms = now.boot_ms.saturating_sub(since_ms);
-            lock(&job.record).end(now.wall_ms, Some(run_ms), worker.as_ref(), ending);
+            job.record.lock().end(now.wall_ms, Some(run_ms), worker.as_ref(), ending);
         }
     }
 
@@ -138,7 +137,7 @@ impl Runs {
     ) {
         let ending = Ending::Failed { error: Some("its lease ran out"), is_dead };
         for run in ids.iter().filter_map(|id| self.all.remove(&(queue, id.seq))) {
-            lock(&run.job.record).end(now_ms, None, run.worker.as_ref(), ending);
+            run.job.record.lock().end(now_ms, None, run.worker.as_ref(), ending);
         }
         self.recharge();
     }

@@ -13,7 +13,7 @@ use crate::broker::backup_file::close;
 use crate::broker::{Cluster, Route};
 use crate::name::QueueName;
 use crate::service::Caller;
-use crate::task::{boxed, lock};
+use crate::task::boxed;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ impl Collector {
     async fn plan(&self, prefix: &str) -> Result<(Vec<u8>, BTreeMap<QueueId, QueueName>), Failed> {
         let (opening, queues) =
             self.nodes.caller.broker().backup_plan(prefix).await.map_err(failed)?;
-        let mut beat = lock(&self.nodes.beat);
+        let mut beat = self.nodes.beat.lock();
         beat.needed.extend(queues.keys());
         beat.last = beat.needed.last().copied();
         Ok((opening, queues))
@@ -137,13 +137,13 @@ impl Collector {
                 self.fetch(node, |_| Question::Read, &mut opening).await?;
                 match begun.resumes {
                     true => self.fetch_cuts(node).await?,
-                    false => lock(&self.nodes.beat).earlier.push(node.clone()),
+                    false => self.nodes.beat.lock().earlier.push(node.clone()),
                 }
             }
             Ok(opening)
         };
         let opening = while_led(caller, &leaders, boxed(start)).await?;
-        let mut beat = lock(&self.nodes.beat);
+        let mut beat = self.nodes.beat.lock();
         beat.needed = self.queues.iter().map(|(id, ..)| *id).collect();
         beat.until = Some(Instant::now() + IDLE_MAX);
         Ok(opening.into())
@@ -210,7 +210,7 @@ impl Collector {
                 "the client has not read the backup for {IDLE_MAX:?}"
             )));
         }
-        lock(&self.nodes.beat).until = None;
+        self.nodes.beat.lock().until = None;
         let mut records = self.read_earlier().await.map_err(Failed::try_anew)?;
         while records.is_empty()
             && let Some(queue) = self.queues.front()
@@ -218,22 +218,22 @@ impl Collector {
             (records, self.at) = self.read_queue(queue).await?;
             if let Some((id, name, _)) = self.queues.pop_front_if(|_| self.at.is_at_end) {
                 close(&mut self.end, &name, std::mem::take(&mut self.at));
-                lock(&self.nodes.beat).needed.remove(&id);
+                self.nodes.beat.lock().needed.remove(&id);
             }
         }
-        lock(&self.nodes.beat).until = Some(Instant::now() + IDLE_MAX);
+        self.nodes.beat.lock().until = Some(Instant::now() + IDLE_MAX);
         Ok(records)
     }
 
     /// Nobody can stand in for a node of version 0.2, so those come first.
     async fn read_earlier(&mut self) -> Result<Bytes, Failed> {
         loop {
-            let Some(node) = lock(&self.nodes.beat).earlier.last().cloned() else {
+            let Some(node) = self.nodes.beat.lock().earlier.last().cloned() else {
                 return Ok(Bytes::new());
             };
             let reply = self.nodes.ask(&node, Question::Read).await?;
             match self.records_of(reply) {
-                records if records.is_empty() => lock(&self.nodes.beat).earlier.pop(),
+                records if records.is_empty() => self.nodes.beat.lock().earlier.pop(),
                 records => return Ok(records),
             };
         }

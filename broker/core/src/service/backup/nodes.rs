@@ -5,11 +5,12 @@ use crate::backup::Failed;
 use crate::broker::backup::{Question, Reply, failed};
 use crate::rpc::{Lane, Method, Packet, Peer};
 use crate::service::{Caller, Operation, methods};
-use crate::task::{boxed, lock};
+use crate::task::boxed;
 use futures_util::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -99,7 +100,7 @@ impl Nodes {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        lock(&self.beat).until.is_some_and(|until| until <= Instant::now())
+        self.beat.lock().until.is_some_and(|until| until <= Instant::now())
     }
 
     /// Tells all nodes what to keep, again and again. No node waits for another.
@@ -107,7 +108,7 @@ impl Nodes {
         let mut calls = JoinSet::new();
         while !self.is_idle() {
             for node in self.alive() {
-                let (nodes, beat) = (Arc::clone(&self), lock(&self.beat));
+                let (nodes, beat) = (Arc::clone(&self), self.beat.lock());
                 let question = match beat.earlier.contains(&node) {
                     true => Question::GoOn,
                     false => Question::Keep(beat.last.unwrap_or(QueueId(0)), beat.needed.clone()),

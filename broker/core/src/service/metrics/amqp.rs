@@ -1,7 +1,7 @@
 //! Connections, exchanges and bindings of AMQP.
 
 use super::Text;
-use crate::service::{Dropped, Service, lock};
+use crate::service::{Dropped, Service};
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) fn write(text: &mut Text, service: &Service) {
@@ -17,7 +17,7 @@ pub(super) fn write(text: &mut Text, service: &Service) {
         text.single(name, "gauge", help, value);
     }
     let help = "Publishes over AMQP that were not stored, and whose clients may not know that.";
-    text.single("amqp_lost_publishes_total", "counter", help, lock(&service.lost).count);
+    text.single("amqp_lost_publishes_total", "counter", help, service.lost.lock().count);
     let help =
         "Messages that AMQP has dropped as asked, and that no metric of a stored queue counts.";
     text.family("amqp_dropped_messages_total", "counter", help);

@@ -5,58 +5,39 @@ use crate::broker::Broker;
 
 pub(super) fn write(text: &mut Text, broker: &Broker) {
     let stats = broker.stats();
-    for (old, new, help, value) in [
-        ("published_total", "messages_published_total", "Confirmed publishes.", stats.published),
+    for (name, help, value) in [
+        ("messages_published_total", "Confirmed publishes.", stats.published),
         (
-            "duplicates_total",
             "publishes_duplicate_total",
             "Publishes that were already stored under the same key.",
             stats.duplicates,
         ),
-        ("delivered_total", "messages_delivered_total", "Deliveries.", stats.delivered),
+        ("messages_delivered_total", "Deliveries.", stats.delivered),
+        ("deliveries_undone_total", "Deliveries that never reached their consumer.", stats.undone),
+        ("messages_acked_total", "Acknowledged messages.", stats.acked),
         (
-            "undone_total",
-            "deliveries_undone_total",
-            "Deliveries that never reached their consumer.",
-            stats.undone,
-        ),
-        ("acked_total", "messages_acked_total", "Acknowledged messages.", stats.acked),
-        (
-            "expired_total",
             "leases_expired_total",
             "Leases that ended before their message was settled.",
             stats.expired,
         ),
-        ("outlived_total", "messages_expired_total", "Messages that expired.", stats.outlived),
-        ("dead_total", "messages_dead_total", "Messages that died.", stats.dead),
+        ("messages_expired_total", "Messages that expired.", stats.outlived),
+        ("messages_dead_total", "Messages that died.", stats.dead),
+        ("messages_dropped_total", "Messages dropped to make room for newer ones.", stats.dropped),
         (
-            "dropped_total",
-            "messages_dropped_total",
-            "Messages dropped to make room for newer ones.",
-            stats.dropped,
-        ),
-        (
-            "dead_trimmed_total",
             "messages_dead_trimmed_total",
             "Dead messages deleted because there were more than max_dead.",
             stats.dead_trimmed,
         ),
         (
-            "marks_dropped_total",
             "idempotency_keys_dropped_total",
             "Idempotency keys forgotten early for lack of room.",
             stats.marks_dropped,
         ),
         (
-            "reloads_total",
             "shard_reloads_total",
             "Shards loaded again because their event log failed.",
             stats.reloads,
         ),
-    ] {
-        text.renamed(old, new, "counter", help, value);
-    }
-    for (name, help, value) in [
         (
             "prefetch_reductions_total",
             "How often adaptive_prefetch reduced what a consumer may have in flight.",
@@ -96,17 +77,8 @@ pub(super) fn write(text: &mut Text, broker: &Broker) {
     text.single("progress_dropped_total", "counter", help, broker.progress_dropped());
     let help = "Failed attempts: deliveries that were given back with a nack.";
     text.single("deliveries_nacked_total", "counter", help, stats.nacked);
-    let help = "Deprecated: use plimsoll_publishes_refused_total{reason=\"queue_full\"}. \
-                Publishes refused because a queue was full.";
-    text.single("queue_full_total", "counter", help, stats.queue_full);
-    text.renamed(
-        "in_flight",
-        "messages_in_flight",
-        "gauge",
-        "Messages in flight.",
-        stats.in_flight,
-    );
-    text.renamed("marks", "idempotency_keys", "gauge", "Idempotency keys remembered.", stats.marks);
+    text.single("messages_in_flight", "gauge", "Messages in flight.", stats.in_flight);
+    text.single("idempotency_keys", "gauge", "Idempotency keys remembered.", stats.marks);
     text.single("queues", "gauge", "Queues.", stats.queues);
     let name = "backup_last_success_timestamp_seconds";
     text.family(

@@ -1,6 +1,4 @@
 //! Numbers for Prometheus, in its text format 0.0.4.
-//!
-//! A name that misled has a better one beside it, and says so in its `HELP`: dashboards of today go on.
 
 mod activity;
 mod amqp;
@@ -56,12 +54,6 @@ impl Text {
     fn single(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.sample(name, &[], value);
-    }
-
-    /// The same number under two names; the old one says where to go.
-    fn renamed(&mut self, old: &str, new: &str, kind: &str, help: &str, value: u64) {
-        self.single(new, kind, help, value);
-        self.single(old, kind, &format!("Deprecated: use plimsoll_{new}. {help}"), value);
     }
 }
 
@@ -135,15 +127,5 @@ mod tests {
         text.sample("queue_ready", &[("queue", "a\"} 9\nb\\"), ("x", "y")], 1);
         let whole = r#"plimsoll_queue_ready{queue="a\"} 9\nb\\",x="y"} 1"#;
         assert_eq!(text.0, format!("{whole}\n"));
-    }
-
-    #[test]
-    fn an_old_name_says_the_new_one() {
-        let mut text = Text::default();
-        text.renamed("old", "new", "counter", "Things.", 5);
-        let wanted = "# HELP plimsoll_new Things.\n# TYPE plimsoll_new counter\nplimsoll_new 5\n\
-                      # HELP plimsoll_old Deprecated: use plimsoll_new. Things.\n\
-                      # TYPE plimsoll_old counter\nplimsoll_old 5\n";
-        assert_eq!(text.0, wanted);
     }
 }

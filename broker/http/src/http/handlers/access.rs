@@ -5,32 +5,36 @@ use crate::http::answer::Answer;
 use crate::http::wire::{CreatedResponse, SessionResponse, TokenResponse, TokensResponse};
 use http::header::SET_COOKIE;
 
-pub(super) async fn list(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
     let tokens = call.caller.tokens().await?.into_iter().map(Into::into).collect();
     Ok(Answer::json(200, &TokensResponse { tokens }))
 }
 
-pub(super) async fn create(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn create(call: &mut Call<'_>) -> Given {
     let (stored, secret, first) = call.caller.create_token(call.json().await?).await?;
     let token = secret.reveal().to_owned();
     Ok(Answer::json(201, &CreatedResponse { token, first, stored: stored.into() }))
 }
 
-pub(super) async fn revoke(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn revoke(call: &Call<'_>) -> Given {
     let token = call.caller.revoke_token(call.token.unwrap_or_default()).await?;
     Ok(Answer::json(200, &TokenResponse::from(token)))
 }
 
-pub(super) fn session(call: &Call<'_>) -> Answer {
+pub(in crate::http) async fn session(call: &Call<'_>) -> Given {
+    Ok(rights(call))
+}
+
+fn rights(call: &Call<'_>) -> Answer {
     let (needs_token, grant) = (call.front.service.needs_tokens(), call.caller.grant().clone());
     Answer::json(200, &SessionResponse { needs_token, grant })
 }
 
-pub(super) fn log_in(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn log_in(call: &Call<'_>) -> Given {
     let cookie = call.front.begin_session(call.link, call.parts, call.caller)?;
-    Ok(session(call).with(SET_COOKIE, &cookie))
+    Ok(rights(call).with(SET_COOKIE, &cookie))
 }
 
-pub(super) fn log_out(call: &Call<'_>) -> Answer {
-    session(call).with(SET_COOKIE, &call.front.end_session(call.link, call.parts))
+pub(in crate::http) async fn log_out(call: &Call<'_>) -> Given {
+    Ok(rights(call).with(SET_COOKIE, &call.front.end_session(call.link, call.parts)))
 }

@@ -1,25 +1,23 @@
 //! Exchanges, bindings and the connections of AMQP.
 
-use super::{Call, Given, field, limit};
+use super::{Call, Given, flag, limit};
 use crate::http::answer::Answer;
-use crate::http::error::Problem;
-use crate::http::route::Endpoint;
 use serde_json::json;
 
-pub(super) async fn handle(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
-    let caller = call.caller;
-    match call.route.endpoint {
-        Endpoint::AmqpConnections => {
-            return Ok(Answer::json(200, &caller.amqp_connections(limit(fields)?).await?));
-        }
-        Endpoint::AddRouting => caller.add_routing(call.json().await?).await?,
-        Endpoint::RemoveRouting => caller.remove_routing(call.json().await?).await?,
-        _ => {
-            let only_durable = field(fields, "durable").map_or(Ok(false), str::parse);
-            let only_durable =
-                only_durable.map_err(|_| Problem::invalid("durable: expected true or false"))?;
-            return call.held(Answer::json(200, &caller.routing(only_durable)?)).await;
-        }
-    }
+pub(in crate::http) async fn connections(call: &Call<'_>) -> Given {
+    Ok(Answer::json(200, &call.caller.amqp_connections(limit(call.fields)?).await?))
+}
+
+pub(in crate::http) async fn routing(call: &Call<'_>) -> Given {
+    call.held(Answer::json(200, &call.caller.routing(flag(call.fields, "durable")?)?)).await
+}
+
+pub(in crate::http) async fn add_routing(call: &mut Call<'_>) -> Given {
+    call.caller.add_routing(call.json().await?).await?;
+    Ok(Answer::json(200, &json!({})))
+}
+
+pub(in crate::http) async fn remove_routing(call: &mut Call<'_>) -> Given {
+    call.caller.remove_routing(call.json().await?).await?;
     Ok(Answer::json(200, &json!({})))
 }

@@ -1,12 +1,11 @@
 //! Backups, and the steps of a restore.
 
-use super::{Call, Given, field, number, whole};
+use super::{Call, Given, field, flag, number, whole};
 use crate::api::LARGE_PAYLOAD_MAX;
 use crate::http::answer::Answer;
 use crate::http::body::{LINES_MAX, Takes};
 use crate::http::error::Problem;
 use crate::http::large::Sender;
-use crate::http::route::Endpoint;
 use crate::http::wire::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
 use crate::service::{Hold, Purpose, RestoreNeeds, RestorePart};
 use bytes::Bytes;
@@ -14,16 +13,9 @@ use http_body::Body;
 use plimsoll_broker_core::backup::MEDIA_TYPE;
 use serde_json::json;
 
-type Fields = [(&'static str, String)];
-
-fn flag(fields: &Fields, name: &str) -> Result<bool, Problem> {
-    let wrong = |_| Problem::invalid(format!("{name} must be true or false"));
-    field(fields, name).map_or(Ok(false), |text| text.parse().map_err(wrong))
-}
-
-pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
+pub(in crate::http) async fn save(call: &Call<'_>) -> Given {
     let (prefix, skips) =
-        (field(fields, "queue").unwrap_or_default(), flag(fields, "skip_damaged")?);
+        (field(call.fields, "queue").unwrap_or_default(), flag(call.fields, "skip_damaged")?);
     let answer = Answer::typed(MEDIA_TYPE, Vec::new());
     if call.parts.method == http::Method::HEAD {
         return Ok(answer);
@@ -60,37 +52,51 @@ async fn read_records(call: &mut Call<'_>) -> Result<(Bytes, Hold), Problem> {
     Ok(caller.check_login().map(|()| read)?)
 }
 
-pub(super) async fn restore(mut call: Call<'_>, fields: &Fields) -> Given {
-    let backup = field(fields, "backup").filter(|name| (1..=512).contains(&name.len()));
-    let backup = backup.ok_or_else(|| Problem::invalid("backup must have 1 to 512 bytes"))?;
-    let count = |name| whole(fields, name).map(Option::unwrap_or_default);
-    let (first, shift_ms, resume) = (count("first")?, count("shift_ms")?, flag(fields, "resume")?);
-    call.check_body()?;
-    let (records, _hold) = read_records(&mut call).await?;
-    let part = RestorePart { backup: backup.to_owned(), first, shift_ms, resume, records };
-    Ok(match call.route.endpoint {
-        Endpoint::CheckRestore => {
-            let (queues, bytes, largest) = (count("queues")?, count("bytes")?, count("largest")?);
-            let needs = RestoreNeeds { queues, bytes, largest };
-            Answer::json(
-                200,
-                &CheckedResponse { stored: call.caller.check_restore(part, needs).await? },
-            )
-        }
-        Endpoint::FinishRestore => Answer::json(
-            200,
-            &FinishedRestoreResponse { admin: call.caller.finish_restore(part).await? },
-        ),
-        _ => {
-            let shard =
-                field(fields, "shard").map(|text| number("shard", text, 0, 255)).transpose()?;
-            call.caller.restore(part, shard.and_then(|shard| shard.try_into().ok())).await?;
-            Answer::json(200, &json!({}))
-        }
-    })
+fn count(call: &Call<'_>, name: &str) -> Result<u64, Problem> {
+    whole(call.fields, name).map(Option::unwrap_or_default)
 }
 
-pub(super) async fn abort(call: &Call<'_>, fields: &Fields) -> Given {
-    let deleted = call.caller.abort_restore(field(fields, "queue").unwrap_or_default()).await?;
+async fn read_part(call: &mut Call<'_>) -> Result<(RestorePart, Hold), Problem> {
+    let backup = field(call.fields, "backup").filter(|name| (1..=512).contains(&name.len()));
+    let backup = backup.ok_or_else(|| Problem::invalid("backup must have 1 to 512 bytes"))?;
+    let (first, shift_ms) = (count(call, "first")?, count(call, "shift_ms")?);
+    let resume = flag(call.fields, "resume")?;
+    call.check_body()?;
+    let (records, hold) = read_records(call).await?;
+    Ok((RestorePart { backup: backup.to_owned(), first, shift_ms, resume, records }, hold))
+}
+
+pub(in crate::http) async fn check_restore(call: &mut Call<'_>) -> Given {
+    let (part, _hold) = read_part(call).await?;
+    let needs = RestoreNeeds {
+        queues: count(call, "queues")?,
+        bytes: count(call, "bytes")?,
+        largest: count(call, "largest")?,
+    };
+    Ok(Answer::json(
+        200,
+        &CheckedResponse { stored: call.caller.check_restore(part, needs).await? },
+    ))
+}
+
+pub(in crate::http) async fn restore(call: &mut Call<'_>) -> Given {
+    let (part, _hold) = read_part(call).await?;
+    let shard =
+        field(call.fields, "shard").map(|text| number("shard", text, 0, 255)).transpose()?;
+    call.caller.restore(part, shard.and_then(|shard| shard.try_into().ok())).await?;
+    Ok(Answer::json(200, &json!({})))
+}
+
+pub(in crate::http) async fn finish_restore(call: &mut Call<'_>) -> Given {
+    let (part, _hold) = read_part(call).await?;
+    Ok(Answer::json(
+        200,
+        &FinishedRestoreResponse { admin: call.caller.finish_restore(part).await? },
+    ))
+}
+
+pub(in crate::http) async fn abort(call: &Call<'_>) -> Given {
+    let deleted =
+        call.caller.abort_restore(field(call.fields, "queue").unwrap_or_default()).await?;
     Ok(Answer::json(200, &AbortedResponse { deleted }))
 }

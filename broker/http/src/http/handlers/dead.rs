@@ -28,16 +28,16 @@ fn page(
     Ok((after.transpose()?, max.unwrap_or(default)))
 }
 
-pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (after, limit) = page(fields, "limit", LIST_DEFAULT, LIST_MAX)?;
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
+    let (after, limit) = page(call.fields, "limit", LIST_DEFAULT, LIST_MAX)?;
     // An empty field of a form asks for nothing.
-    let text = |name| field(fields, name).filter(|text| !text.is_empty()).map(str::to_owned);
+    let text = |name| field(call.fields, name).filter(|text| !text.is_empty()).map(str::to_owned);
     let filter = FilterRequest {
         error: text("error"),
-        group: field(fields, "group").map(str::to_owned),
+        group: field(call.fields, "group").map(str::to_owned),
         reason: text("reason"),
-        since_ms: whole(fields, "since_ms")?,
-        until_ms: whole(fields, "until_ms")?,
+        since_ms: whole(call.fields, "since_ms")?,
+        until_ms: whole(call.fields, "until_ms")?,
     };
     let filter = (filter != FilterRequest::default()).then(|| filter.try_into()).transpose()?;
     let found = call.caller.dead(call.queue()?, filter, after, limit).await?;
@@ -47,8 +47,8 @@ pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     .await
 }
 
-pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (after, max) = page(fields, "max", 1, RECEIVE_MAX)?;
+pub(in crate::http) async fn peek(call: &Call<'_>) -> Given {
+    let (after, max) = page(call.fields, "max", 1, RECEIVE_MAX)?;
     let found = call.caller.peek_dead(call.queue()?, after, max).await?;
     rates::page_with_payloads(
         call,
@@ -59,7 +59,7 @@ pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     .await
 }
 
-pub(super) async fn redrive(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn redrive(call: &mut Call<'_>) -> Given {
     let RedriveRequest { ids, all, filter, to } = call.json().await?;
     let to = to.as_deref().map(QueueName::new).transpose().map_err(Fault::Name)?;
     let number = |id: &String| {

@@ -25,12 +25,12 @@ fn kind(name: &str) -> Result<EventKind, Problem> {
     })
 }
 
-async fn listen(call: &Call<'_>, fields: &[(&str, String)]) -> Result<Listener, Problem> {
-    let kinds: Vec<_> = match field(fields, "kinds") {
+async fn listen(call: &Call<'_>) -> Result<Listener, Problem> {
+    let kinds: Vec<_> = match field(call.fields, "kinds") {
         Some(text) => text.split(',').map(str::trim).map(kind).collect::<Result<_, _>>()?,
         None => EventKind::ALL.into(),
     };
-    Ok(call.caller.listen(&kinds, field(fields, "queue").unwrap_or_default()).await?)
+    Ok(call.caller.listen(&kinds, field(call.fields, "queue").unwrap_or_default()).await?)
 }
 
 async fn send_to_stream(listener: Listener, sequel: Sequel) {
@@ -70,8 +70,8 @@ async fn send_to_socket(listener: Listener, mut socket: Socket) {
     }
 }
 
-pub(super) async fn stream(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let listener = listen(call, fields).await?;
+pub(in crate::http) async fn stream(call: &Call<'_>) -> Given {
+    let listener = listen(call).await?;
     // A comment, so that the client knows at once that it listens.
     let answer = Answer::typed("text/event-stream", ":\n\n");
     if call.parts.method == Method::HEAD {
@@ -82,8 +82,8 @@ pub(super) async fn stream(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
     Ok(answer)
 }
 
-pub(super) async fn socket(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let listener = listen(call, fields).await?;
+pub(in crate::http) async fn socket(call: &Call<'_>) -> Given {
+    let listener = listen(call).await?;
     let (answer, socket) = websocket::accept(call.parts, call.front.common.timers)?;
     call.link.upgrade.set(|_| async move {
         if let Some(socket) = socket.await {

@@ -5,7 +5,7 @@ use crate::api::FaultKind;
 use crate::http::body::Takes;
 use crate::http::condition::if_match;
 use crate::http::error::{Code, Problem};
-use crate::http::route::{Endpoint, ROUTES, Route};
+use crate::http::route::{ROUTES, Role, Route};
 use crate::http::wire::request;
 use crate::json;
 use crate::service::IfMatch;
@@ -16,9 +16,8 @@ const OWN: &str = "plimsoll";
 const KEY: &str = "idempotency-key";
 
 /// Refuses headers that look like Plimsoll's and are none: passed over in silence, a delay or a key would be lost.
-pub(super) fn check_names(headers: &HeaderMap, endpoint: Endpoint) -> Result<(), Problem> {
-    let publishes = matches!(endpoint, Endpoint::Publish | Endpoint::PublishToQueues);
-    let wants_key = publishes && !headers.contains_key(KEY);
+pub(super) fn check_names(headers: &HeaderMap, role: Role) -> Result<(), Problem> {
+    let wants_key = role == Role::Publish && !headers.contains_key(KEY);
     for name in headers.keys().map(http::HeaderName::as_str) {
         // Other servers take `X-Idempotency-Key`, `Idempotence-Key` and more.
         if wants_key && name.contains("idempot") {
@@ -87,8 +86,7 @@ fn no_fields(route: &Route, sent: &[u8]) -> Result<(), Problem> {
 
 /// Holds a change of what is in a queue to `If-Match`. What changes the settings does it by itself, at the moment of the change.
 pub(super) async fn check_revision(call: &Call<'_>) -> Result<(), Problem> {
-    let own = [Endpoint::Declare, Endpoint::Change, Endpoint::Delete, Endpoint::SetLimits];
-    if call.parts.method.is_safe() || own.contains(&call.route.endpoint) {
+    if call.parts.method.is_safe() || call.route.endpoint.role == Role::Settings {
         return Ok(());
     }
     let Some(wanted) = if_match(&call.parts.headers)? else { return Ok(()) };
@@ -111,19 +109,19 @@ mod tests {
     #[test]
     fn a_route_without_a_body_takes_an_empty_one_and_names_a_field_that_it_does_not_know() {
         let said = |endpoint, sent: &[u8]| {
-            let route = ROUTES.iter().find(|route| route.endpoint == endpoint).unwrap();
+            let route = ROUTES.iter().find(|route| route.endpoint.name == endpoint).unwrap();
             no_fields(route, sent).map_err(|problem| problem.message.to_string())
         };
         for empty in ["", " \r\n", "{}", "[]", "null", "\u{feff}{ }"] {
-            assert_eq!(said(Endpoint::Pause, empty.as_bytes()), Ok(()), "{empty}");
+            assert_eq!(said("Pause", empty.as_bytes()), Ok(()), "{empty}");
         }
         let wrong = |endpoint, sent: &str| said(endpoint, sent.as_bytes()).unwrap_err();
         let until = "the body: unknown field `until`; this route takes no fields in the body";
-        assert_eq!(wrong(Endpoint::Pause, r#"{"until":5}"#), until);
+        assert_eq!(wrong("Pause", r#"{"until":5}"#), until);
         let limit = "the body: unknown field `limit`; it belongs in the query";
-        assert_eq!(wrong(Endpoint::Queues, r#"{"limit":5}"#), limit);
+        assert_eq!(wrong("Queues", r#"{"limit":5}"#), limit);
         for other in ["until=5", "5", "[5]", "{", r#""x""#] {
-            assert_eq!(wrong(Endpoint::Delete, other), "this route takes no body", "{other}");
+            assert_eq!(wrong("Delete", other), "this route takes no body", "{other}");
         }
     }
 }

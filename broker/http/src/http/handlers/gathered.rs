@@ -1,22 +1,19 @@
 //! Publishes and acks for many queues in one request. Each queue gets a line, and none waits long for another.
 
 use super::{Call, Given, publish};
-use crate::api::{NewMessage, Verb};
+use crate::api::{NewMessage, Settle, Settlement, Verb};
 use crate::failpoints::is_planted;
 use crate::http::answer::Answer;
 use crate::http::error::Problem;
 use crate::http::front::Front;
-use crate::http::legacy::{self, Passed};
 use crate::http::watch::Peer;
 use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
 use crate::json;
-use crate::name::QueueName;
 use crate::service::{Bill, Caller, Hold, Operation};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use http::header::CONTENT_TYPE;
-use http::request::Parts;
 use plimsoll::Limited;
 use serde::Serialize;
 use std::sync::Arc;
@@ -30,47 +27,12 @@ const LATE_AT_ONCE: usize = 64;
 /// Similar names are suggested in requests for at most so many queues.
 const NEAR_MAX: usize = 4;
 
-/// A queue's line, or the one that a node without RPC has written.
-#[allow(clippy::large_enum_variant, reason = "the large one is the usual one")]
-enum Line<T> {
-    Own(QueueLine<T>),
-    Passed(Passed),
-}
-
-impl<T: Serialize> Line<T> {
-    fn of(passed: Result<Passed, Problem>, queue: &QueueName, id: &str) -> Self {
-        passed
-            .map_or_else(|problem| Self::Own(QueueLine::failed(queue, &problem, id)), Self::Passed)
-    }
-
-    fn own(mut line: QueueLine<T>, caller: &Caller) -> Self {
-        line.owner = caller.forwarded_to();
-        Self::Own(line)
-    }
-
-    const fn status(&self) -> u16 {
-        match self {
-            Self::Own(line) => line.status,
-            Self::Passed(passed) => passed.status,
-        }
-    }
-
-    fn put(&self, body: &mut Vec<u8>) {
-        match self {
-            Self::Own(line) => json::put_line(body, line),
-            Self::Passed(passed) => body.extend_from_slice(&passed.line),
-        }
-    }
-}
-
 /// What a request for many queues needs of its connection.
 #[derive(Clone, Copy)]
-pub(in crate::http) struct Asker<'a> {
-    pub(in crate::http) front: &'a Arc<Front>,
-    pub(in crate::http) caller: &'a Caller,
-    /// The request, as a node without RPC is to get it.
-    pub(in crate::http) parts: &'a Parts,
-    pub(in crate::http) id: &'a str,
+pub(super) struct Asker<'a> {
+    pub(super) front: &'a Arc<Front>,
+    pub(super) caller: &'a Caller,
+    pub(super) id: &'a str,
 }
 
 impl Asker<'_> {
@@ -104,12 +66,12 @@ impl Lines {
     }
 }
 
-pub(super) async fn publish(mut call: Call<'_>, bill: &Arc<Bill>) -> Given {
+pub(super) async fn publish(call: &mut Call<'_>, bill: &Arc<Bill>) -> Given {
     call.caller.check_serving(Operation::Publish).await?;
-    publish::check_taken(&call)?;
-    publish::check_no_single(&call)?;
+    publish::check_taken(call)?;
+    publish::check_no_single(call)?;
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
-    let read = publish::read(&mut call, bill, None, None).await?;
+    let read = publish::read(call, bill, None, None).await?;
     let lines = publish_to(call.asker(), bill, encoding, read).await?;
     if lines.are_all_refused {
         publish::pause(call.peer, publish::HINT).await;
@@ -135,14 +97,8 @@ pub(super) async fn publish_to(
         let size = |message: &NewMessage| message.size() + size_of::<NewMessage>() as u64;
         let (hold, bill) = (hold.split(messages.iter().map(size).sum()), Arc::clone(bill));
         let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
-        let legacy = legacy::Lines::new(asker, Operation::Publish, &name);
         async move {
-            if let Some(legacy) = legacy
-                && let Some(passed) = Box::pin(legacy.publish(&name, &messages, &bill)).await
-            {
-                return Line::of(passed, &name, &id);
-            }
-            let line = match caller.publish(&bill, &name, messages, hold).await {
+            let mut line = match caller.publish(&bill, &name, messages, hold).await {
                 Ok(results) => {
                     let (status, response) = publish::results(&results, &id);
                     let mut line = QueueLine::new(&name, status, response.results);
@@ -151,13 +107,14 @@ pub(super) async fn publish_to(
                 }
                 Err(error) => QueueLine::failed(&name, &error.into(), &id),
             };
-            Line::own(line, &caller)
+            line.owner = caller.forwarded_to();
+            line
         }
     });
     Ok(respond(lines).await)
 }
 
-pub(super) async fn ack(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn ack(call: &mut Call<'_>) -> Given {
     call.caller.check_serving(Operation::Consume).await?;
     let acks = call.json().await?;
     Ok(ack_in(call.asker(), acks).await?.answer(call.peer))
@@ -168,15 +125,9 @@ pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines,
     let (id, count): (Arc<str>, _) = (asker.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, receipts)| {
         let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
-        let legacy = legacy::Lines::new(asker, Operation::Consume, &name);
         async move {
-            if let Some(legacy) = legacy
-                && let Some(passed) = Box::pin(legacy.ack(&name, &receipts)).await
-            {
-                return Line::of(passed, &name, &id);
-            }
-            let line = match caller.settle(&name, Verb::Ack, receipts, None).await {
-                Ok(mut results) => {
+            let mut line = match caller.settle(&name, Settle::new(Verb::Ack, receipts)).await {
+                Ok(Settlement { mut results, .. }) => {
                     if is_planted("neighbours_result") {
                         results.rotate_left(1);
                     }
@@ -184,7 +135,8 @@ pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines,
                 }
                 Err(error) => QueueLine::failed(&name, &error.into(), &id),
             };
-            Line::own(line, &caller)
+            line.owner = caller.forwarded_to();
+            line
         }
     });
     Ok(respond(lines).await)
@@ -192,12 +144,12 @@ pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines,
 
 /// Waits a short while for the line of each queue.
 async fn respond<T: Serialize + Send + 'static>(
-    mut lines: impl ExactSizeIterator<Item: Future<Output = Line<T>> + Send + 'static>,
+    mut lines: impl ExactSizeIterator<Item: Future<Output = QueueLine<T>> + Send + 'static>,
 ) -> Lines {
     let (mut body, mut are_all_refused) = (Vec::with_capacity(128 * lines.len()), true);
-    let mut put = |line: Line<T>| {
-        are_all_refused &= line.status() == Limited::STATUS;
-        line.put(&mut body);
+    let mut put = |line: QueueLine<T>| {
+        are_all_refused &= line.status == Limited::STATUS;
+        json::put_line(&mut body, &line);
     };
     if lines.len() == 1
         && let Some(alone) = lines.next()
@@ -217,7 +169,7 @@ async fn respond<T: Serialize + Send + 'static>(
     }
     let late = lines.ready_chunks(LATE_AT_ONCE).map(|some| {
         let mut body = Vec::new();
-        some.iter().for_each(|line| line.put(&mut body));
+        some.iter().for_each(|line| json::put_line(&mut body, line));
         body
     });
     Lines { body, late: Some(late.boxed()), are_all_refused: false }

@@ -11,19 +11,22 @@ fn span(fields: &[(&str, String)]) -> Result<Span, Problem> {
         .ok_or_else(|| Problem::invalid(format!("span is {name:?}; expected 10m, 1h or 24h")))
 }
 
-pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    call.held(Answer::json(200, &call.caller.jobs(field(fields, "queue"), span(fields)?).await?))
-        .await
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
+    call.held(Answer::json(
+        200,
+        &call.caller.jobs(field(call.fields, "queue"), span(call.fields)?).await?,
+    ))
+    .await
 }
 
-pub(super) async fn history(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (queue, job) = (field(fields, "queue"), field(fields, "job"));
+pub(in crate::http) async fn history(call: &Call<'_>) -> Given {
+    let (queue, job) = (field(call.fields, "queue"), field(call.fields, "job"));
     if queue.is_some() != job.is_some() {
         return Err(Problem::invalid("give both queue and job, or neither"));
     }
-    Ok(Answer::json(200, &call.caller.job_history(queue.zip(job), span(fields)?).await?))
+    Ok(Answer::json(200, &call.caller.job_history(queue.zip(job), span(call.fields)?).await?))
 }
 
-pub(super) async fn workers(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    call.held(Answer::json(200, &call.caller.workers(field(fields, "queue")).await?)).await
+pub(in crate::http) async fn workers(call: &Call<'_>) -> Given {
+    call.held(Answer::json(200, &call.caller.workers(field(call.fields, "queue")).await?)).await
 }

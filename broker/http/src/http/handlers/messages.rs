@@ -2,8 +2,8 @@
 
 use super::{Call, Given, number, rates};
 use crate::api::{
-    Declaration, Fault, Feature, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running,
-    SETTLE_MAX, Settled, StoredMessage, Verb, WHOLE_BYTES_HEADER,
+    Declaration, Fault, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running, SETTLE_MAX,
+    Settle, Settled, Settlement, StoredMessage, Verb, WHOLE_BYTES_HEADER,
 };
 use crate::broker::Received;
 use crate::http::answer::Answer;
@@ -31,8 +31,9 @@ fn cut_for_page(call: &Call<'_>, message: &mut StoredMessage) -> Option<usize> {
     Some(len)
 }
 
-pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let max = fields.first().map(|(name, text)| number(name, text, 1, RECEIVE_MAX)).transpose()?;
+pub(in crate::http) async fn peek(call: &Call<'_>) -> Given {
+    let max =
+        call.fields.first().map(|(name, text)| number(name, text, 1, RECEIVE_MAX)).transpose()?;
     let mut found = call.caller.peek(call.queue()?, max.unwrap_or(1)).await?;
     let lengths =
         Vec::from_iter(found.result.iter_mut().flatten().map(|of| cut_for_page(call, of)));
@@ -46,7 +47,7 @@ pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     rates::page_with_payloads(call, found, |all| bytes_in(all.iter()), encode).await
 }
 
-pub(super) async fn show(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
     let mut view = call.caller.message(call.queue()?, call.message()?).await?;
     let whole_bytes = cut_for_page(call, &mut view.message);
     let running = match view.state {
@@ -63,9 +64,9 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
     .await
 }
 
-pub(super) async fn cancel(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+pub(in crate::http) async fn cancel(call: &Call<'_>) -> Given {
     let (name, seq) = (call.queue()?, call.message()?);
-    let cancelled = match super::flag(fields, "running")? {
+    let cancelled = match super::flag(call.fields, "running")? {
         false => call.caller.cancel(name, seq).await?,
         true => call.caller.cancel_running(name, seq).await?,
     };
@@ -84,7 +85,7 @@ pub(super) fn asked(request: ReceiveRequest) -> Result<(Receive, Option<Declarat
     Ok((Receive { max: max.unwrap_or(1), wait, lease, consumer, concurrency }, declaration))
 }
 
-pub(super) async fn receive(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn receive(call: &mut Call<'_>) -> Given {
     let (ask, declaration) = asked(call.json_or_default().await?)?;
     // A connection of HTTP/1 has paid for its one request.
     let waits_beside_others = call.parts.version >= http::Version::HTTP_2 && !ask.wait.is_zero();
@@ -121,70 +122,42 @@ fn receipts(
     }
 }
 
-pub(super) async fn ack(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn ack(call: &mut Call<'_>) -> Given {
     let SettleRequest { receipts: many, receipt: one, result } = call.json().await?;
-    let (mut receipts, single) = receipts(many, one)?;
-    let Some(result) = result else {
-        return settled(&call, Verb::Ack, (receipts, single)).await;
-    };
-    let Some(receipt) = receipts.pop().filter(|_| single) else {
+    let (receipts, single) = receipts(many, one)?;
+    if result.is_some() && !single {
         return Err(Problem::invalid("result needs receipt, not receipts"));
-    };
-    let (results, kept) =
-        call.caller.ack_with_result(call.queue()?, receipt, result.get().to_owned()).await?;
-    answered(results, single, Some(kept))
+    }
+    let result = result.map(|result| result.get().to_owned());
+    settle(call, Settle { result, ..Settle::new(Verb::Ack, receipts) }, single).await
 }
 
-/// Given back, or rejected.
-pub(super) async fn reject(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn reject(call: &mut Call<'_>) -> Given {
     let RejectRequest { receipts: many, receipt: one, error, trace } = call.json().await?;
-    failed(&call, Verb::Reject, receipts(many, one)?, (error, trace)).await
+    let (receipts, single) = receipts(many, one)?;
+    settle(call, Settle { error, trace, ..Settle::new(Verb::Reject, receipts) }, single).await
 }
 
-pub(super) async fn nack(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn nack(call: &mut Call<'_>) -> Given {
     let NackRequest { receipts: many, receipt: one, error, trace, delay_ms, hold_ms, hold, alone } =
         call.json().await?;
-    let receipts = receipts(many, one)?;
-    match (hold_ms.map(Duration::from_millis), hold, delay_ms) {
+    let (receipts, single) = receipts(many, one)?;
+    let nack = match (hold_ms.map(Duration::from_millis), hold, delay_ms.map(Duration::from_millis))
+    {
         (None, ..) if alone => return Err(Problem::invalid("alone needs hold_ms")),
-        (None, None, _) => {}
         (None, Some(_), _) => return Err(Problem::invalid("hold needs hold_ms")),
         (Some(_), _, Some(_)) => {
             return Err(Problem::invalid("expected either hold_ms or delay_ms"));
         }
+        (None, None, delay) => Settle::new(delay.map_or(Verb::Nack, Verb::NackAfter), receipts),
         (Some(time), scope, None) => {
-            let (receipts, single) = receipts;
-            let (caller, queue) = (&call.caller, call.queue()?);
-            if alone && !caller.leader_has(queue, Feature::Postponing).await {
-                return Err(Problem::invalid(
-                    "the field alone needs a leader of version 0.3.0 or later",
-                ));
-            }
-            let results = match alone {
-                true => {
-                    caller
-                        .postpone(queue, receipts, error.clone().unwrap_or_default(), time)
-                        .await?
-                }
-                false => {
-                    caller.nack_and_hold(queue, receipts, scope.unwrap_or_default(), time).await?
-                }
-            };
-            if let Some(error) =
-                error.filter(|of| !of.is_empty() && results.contains(&Settled::Done))
-            {
-                // The hold stands without it, so a leader of an earlier version is not waited for.
-                let noted = call.caller.note_hold(call.queue()?, error, time);
-                let _ = tokio::time::timeout(Duration::from_millis(250), noted).await;
-            }
-            return answered(results, single, None);
+            Settle::holding(receipts, (!alone).then(|| scope.unwrap_or_default()), time)
         }
-    }
-    let verb = delay_ms.map(Duration::from_millis).map_or(Verb::Nack, Verb::NackAfter);
-    failed(&call, verb, receipts, (error, trace)).await
+    };
+    settle(call, Settle { error, trace, ..nack }, single).await
 }
 
-pub(super) async fn extend(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn extend(call: &mut Call<'_>) -> Given {
     let ExtendRequest { receipts: many, receipt: one, lease_ms, progress } = call.json().await?;
     let (lease, (receipts, single)) = (lease_ms.map(Duration::from_millis), receipts(many, one)?);
     let progress = match progress {
@@ -194,19 +167,13 @@ pub(super) async fn extend(mut call: Call<'_>) -> Given {
         Some(list) => progress_of_each(&list, receipts.len())?,
     };
     let (name, begun) = (call.queue()?, tokio::time::Instant::now());
-    let (mut results, mut cancelled) = call.caller.renew(name, &receipts, lease, &progress).await?;
+    let renewal = Settle { verb: lease.map(Verb::Extend), receipts, ..Settle::default() };
+    let mut settlement = call.caller.settle(name, Settle { progress, ..renewal.clone() }).await?;
     // After a pause of a node the new lease may be over too. Its worker must not hear `done` while another one has the message.
     if lease.is_some_and(|lease| begun.elapsed() >= lease) {
-        (results, cancelled) = call.caller.renew(name, &receipts, lease, &[]).await?;
+        settlement = call.caller.settle(name, renewal).await?;
     }
-    if cancelled.is_empty() {
-        answered(results, single, None)
-    } else if single {
-        let details = Some(Box::new(json!({ "cancelled": true })));
-        Err(Problem { details, ..Problem::new(Code::Gone, "the message is cancelled") })
-    } else {
-        Ok(Answer::json(200, &ResultsResponse { results, cancelled }))
-    }
+    answered(settlement, single, false)
 }
 
 fn progress_of_each(list: &RawValue, count: usize) -> Result<Vec<Option<String>>, Problem> {
@@ -218,21 +185,19 @@ fn progress_of_each(list: &RawValue, count: usize) -> Result<Vec<Option<String>>
     }
 }
 
-async fn settled(call: &Call<'_>, verb: Verb, (receipts, single): (Vec<String>, bool)) -> Given {
-    answered(call.caller.settle(call.queue()?, verb, receipts, None).await?, single, None)
+async fn settle(call: &Call<'_>, request: Settle, single: bool) -> Given {
+    let has_result = request.result.is_some();
+    answered(call.caller.settle(call.queue()?, request).await?, single, has_result)
 }
 
-async fn failed(
-    call: &Call<'_>,
-    verb: Verb,
-    (receipts, single): (Vec<String>, bool),
-    error_and_trace: (Option<String>, Option<String>),
-) -> Given {
-    answered(call.caller.fail(call.queue()?, verb, receipts, error_and_trace).await?, single, None)
-}
-
-fn answered(results: Vec<Settled>, single: bool, result_kept: Option<bool>) -> Given {
+fn answered(settlement: Settlement, single: bool, has_result: bool) -> Given {
+    let Settlement { results, is_result_kept, cancelled } = settlement;
+    let result_kept = has_result.then_some(is_result_kept);
     match results.first() {
+        _ if single && !cancelled.is_empty() => {
+            let details = Some(Box::new(json!({ "cancelled": true })));
+            Err(Problem { details, ..Problem::new(Code::Gone, "the message is cancelled") })
+        }
         Some(Settled::Gone) if single => Err(Problem::new(
             Code::Gone,
             "the message was delivered again since then, or is finished in another way",
@@ -243,7 +208,7 @@ fn answered(results: Vec<Settled>, single: bool, result_kept: Option<bool>) -> G
         Some(result) if single => {
             Ok(Answer::json(200, &ResultResponse { result: *result, result_kept }))
         }
-        _ => Ok(Answer::json(200, &ResultsResponse { results, cancelled: Vec::new() })),
+        _ => Ok(Answer::json(200, &ResultsResponse { results, cancelled })),
     }
 }
 

@@ -1,26 +1,26 @@
 //! What answers each route. Each parses, calls the service, and encodes.
 
-mod access;
-mod amqp;
-mod backup;
-mod binary;
-mod cluster;
-mod dead;
-mod events;
+pub(super) mod access;
+pub(super) mod amqp;
+pub(super) mod backup;
+pub(super) mod binary;
+pub(super) mod cluster;
+pub(super) mod dead;
+pub(super) mod events;
 mod fields;
-mod gathered;
-mod jobs;
-mod messages;
-mod node;
-mod outcome;
-mod publish;
-mod queue;
-mod rates;
-mod schedules;
-mod search;
-mod stream;
-mod survey;
-mod throttle;
+pub(super) mod gathered;
+pub(super) mod jobs;
+pub(super) mod messages;
+pub(super) mod node;
+pub(super) mod outcome;
+pub(super) mod publish;
+pub(super) mod queue;
+pub(super) mod rates;
+pub(super) mod schedules;
+pub(super) mod search;
+pub(super) mod stream;
+pub(super) mod survey;
+pub(super) mod throttle;
 pub(super) mod webhook;
 
 use super::answer::Answer;
@@ -29,13 +29,13 @@ use super::common::Common;
 use super::error::{Code, Problem};
 use super::front::Front;
 use super::link::Link;
-use super::route::{Endpoint, Route};
+use super::route::{Role, Route};
 use super::watch::Peer;
 use super::wire::request;
 use crate::api::{Fault, Seq};
 use crate::json;
 use crate::name::QueueName;
-use crate::service::{Caller, Error, Hold, Operation};
+use crate::service::{Caller, Error, Hold};
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_ENCODING, IF_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -45,13 +45,9 @@ use plimsoll_broker_core::share::{Charge, Use};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-pub(super) use gathered::Asker;
-pub(super) use publish::{check_taken, takes};
+use gathered::Asker;
 
-/// All routes, fields and errors for programs.
-const OPENAPI: &[u8] = include_bytes!("../../../openapi.json");
-
-type Given = Result<Answer, Problem>;
+pub(super) type Given = Result<Answer, Problem>;
 
 /// A request on its way.
 pub(super) struct Call<'a> {
@@ -62,6 +58,8 @@ pub(super) struct Call<'a> {
     pub(super) parts: &'a Parts,
     pub(super) body: &'a mut RequestBody,
     pub(super) route: &'static Route,
+    /// Those of the query.
+    pub(super) fields: &'a [(&'static str, String)],
     pub(super) queue: Option<QueueName>,
     pub(super) message: Option<Seq>,
     /// The id of the token that the path names.
@@ -77,7 +75,7 @@ pub(super) struct Call<'a> {
 ///
 /// # Errors
 /// 400 for any other.
-fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Problem> {
+pub(super) fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Problem> {
     let mut fields: Vec<(&'static str, String)> = Vec::new();
     for pair in text.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -92,7 +90,7 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
             )));
         };
         // The key of a bucket has a value for each part.
-        if route.endpoint != Endpoint::Bucket && fields.iter().any(|(had, _)| *had == known.name) {
+        if route.endpoint.role != Role::Bucket && fields.iter().any(|(had, _)| *had == known.name) {
             return Err(Problem::invalid(format!("{name} comes more than once in the query")));
         }
         let value = value.replace('+', " ");
@@ -104,8 +102,8 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
 }
 
 impl Call<'_> {
-    pub(super) const fn asker(&self) -> Asker<'_> {
-        Asker { front: self.front, caller: self.caller, parts: self.parts, id: self.id }
+    const fn asker(&self) -> Asker<'_> {
+        Asker { front: self.front, caller: self.caller, id: self.id }
     }
 
     /// Charges a consumer that waits beside its connection's request. The refusal closes a connection of HTTP/1, which leaves that
@@ -223,8 +221,10 @@ fn field<'a>(fields: &'a [(&str, String)], name: &str) -> Option<&'a str> {
 }
 
 fn flag(fields: &[(&str, String)], name: &str) -> Result<bool, Problem> {
-    let wrong = |_| Problem::invalid(format!("{name}: expected true or false"));
-    field(fields, name).map_or(Ok(false), |text| text.parse().map_err(wrong))
+    field(fields, name).map_or(Ok(false), |text| {
+        text.parse()
+            .map_err(|_| Problem::invalid(format!("{name} is {text:?}; expected true or false")))
+    })
 }
 
 /// The value of a field that is a whole number.
@@ -250,167 +250,35 @@ fn number(name: &str, text: &str, min: usize, max: usize) -> Result<usize, Probl
 
 /// Answers load balancers. They have no token, and ask in ways of their own, such as `/readyz?verbose`.
 pub(super) fn probe(route: &Route, common: &Common, has_started: bool) -> Result<Answer, Problem> {
-    match route.endpoint {
-        Endpoint::Health => Ok(Answer::text(200, "ok\n")),
+    match route.endpoint.role {
+        Role::Health => Ok(Answer::text(200, "ok\n")),
         _ if !has_started => Err(Error::starting().into()),
-        Endpoint::Index => Ok(Answer::text(200, node::INDEX)),
+        Role::Index => Ok(Answer::text(200, node::INDEX)),
         _ if common.is_stopping() => Err(Error::stopping().into()),
         _ => Ok(Answer::text(200, "ready\n")),
     }
 }
 
-/// What a route does. There is no default, so that a new route does not compile without its line.
-pub(super) const fn operation(endpoint: Endpoint) -> Operation {
-    use {Endpoint as E, Operation as O};
-    match endpoint {
-        E::Index | E::Health | E::Ready | E::OpenApi => O::Identify,
-        E::Session | E::LogIn | E::LogOut | E::Budget | E::Connection => O::Identify,
-        E::Queues | E::Show | E::Explain | E::QueueHistory => O::ShowQueues,
-        E::Finished | E::Events | E::EventSocket | E::Metrics => O::Monitor,
-        E::Jobs | E::JobHistory | E::Workers => O::Monitor,
-        E::Consumers | E::Attention | E::Audit => O::Monitor,
-        E::Node | E::Limits | E::History | E::Rates | E::Tenants | E::Cluster => O::ShowNode,
-        E::Dead | E::DeadGroups | E::Search => O::ListDead,
-        E::Throttles | E::Throttle | E::Bucket => O::ShowThrottles,
-        E::Hold => O::HoldBucket,
-        E::Publish | E::PublishToQueues | E::Webhook => O::Publish,
-        E::Outcome => O::Outcome,
-        E::Peek | E::PeekDead | E::Message | E::Receive | E::Stream | E::EndStream => O::Consume,
-        E::Ack | E::AckInQueues | E::Nack | E::Reject | E::Extend => O::Consume,
-        E::DeclareThrottles | E::Trace => O::Consume,
-        E::Declare => O::Declare,
-        E::Change | E::Delete | E::Purge | E::Reconcile | E::Redrive => O::ManageQueue,
-        E::Pause | E::Resume => O::ManageQueue,
-        E::Cancel | E::RunNow => O::Manage,
-        E::Schedules | E::QueueSchedules | E::Schedule => O::ShowQueues,
-        E::SetSchedule | E::DeleteSchedule | E::RunSchedule => O::Manage,
-        E::AmqpConnections => O::ShowNode,
-        E::Routing => O::ShowThrottles,
-        E::AddRouting | E::RemoveRouting => O::Administer,
-        E::PauseSchedule | E::ResumeSchedule => O::Manage,
-        E::Drain | E::Activate | E::Leave | E::MoveCopy | E::Settings => O::Administer,
-        E::SetLimits | E::SetRates | E::Tokens | E::CreateToken | E::RevokeToken => O::Administer,
-        E::Backup | E::CheckRestore | E::Restore | E::FinishRestore | E::AbortRestore => {
-            O::Administer
-        }
-    }
-}
-
 /// Answers a request.
 pub(super) async fn handle(mut call: Call<'_>) -> Given {
-    let fields = query(call.route, call.parts.uri.query().unwrap_or_default())?;
-    fields::check_names(&call.parts.headers, call.route.endpoint)?;
+    fields::check_names(&call.parts.headers, call.route.endpoint.role)?;
     if call.route.body.is_empty() {
         Box::pin(fields::check_no_body(&mut call)).await?;
     }
     if call.parts.headers.contains_key(IF_MATCH) {
         Box::pin(fields::check_revision(&call)).await?;
     }
-    // Boxed, or each request would carry the largest future of all routes, and copy it several times.
-    match call.route.endpoint {
-        Endpoint::Index | Endpoint::Health | Endpoint::Ready => {
-            probe(call.route, &call.front.common, true)
-        }
-        Endpoint::Metrics => Box::pin(node::metrics(&call, &fields)).await,
-        Endpoint::OpenApi => Ok(Answer::typed("application/json", Bytes::from_static(OPENAPI))),
-        Endpoint::Queues if survey::is_asked_for(&fields) => {
-            Box::pin(survey::list(&call, &fields)).await
-        }
-        Endpoint::Queues => Box::pin(queue::list(&call, &fields)).await,
-        Endpoint::QueueHistory => Box::pin(survey::history(&call, &fields)).await,
-        Endpoint::History => node::history(&call, &fields),
-        Endpoint::Outcome => Box::pin(outcome::show(&call, &fields)).await,
-        Endpoint::Finished => Box::pin(outcome::list(&call, &fields)).await,
-        Endpoint::Jobs => Box::pin(jobs::list(&call, &fields)).await,
-        Endpoint::JobHistory => Box::pin(jobs::history(&call, &fields)).await,
-        Endpoint::Workers => Box::pin(jobs::workers(&call, &fields)).await,
-        Endpoint::Events => Box::pin(events::stream(&call, &fields)).await,
-        Endpoint::EventSocket => Box::pin(events::socket(&call, &fields)).await,
-        Endpoint::Declare => Box::pin(queue::declare(call)).await,
-        Endpoint::Change => Box::pin(queue::change(call)).await,
-        Endpoint::Show => Box::pin(queue::show(&call)).await,
-        Endpoint::Delete => Box::pin(queue::delete(&call, &fields)).await,
-        Endpoint::Publish | Endpoint::PublishToQueues => Box::pin(publish::publish(call)).await,
-        Endpoint::Webhook => Err(Problem::new(Code::Internal, "a webhook has no login")),
-        Endpoint::Peek => Box::pin(messages::peek(&call, &fields)).await,
-        Endpoint::Message => Box::pin(messages::show(&call)).await,
-        Endpoint::Cancel => Box::pin(messages::cancel(&call, &fields)).await,
-        Endpoint::Receive => Box::pin(messages::receive(call)).await,
-        Endpoint::Ack => Box::pin(messages::ack(call)).await,
-        Endpoint::AckInQueues => Box::pin(gathered::ack(call)).await,
-        Endpoint::Connection => binary::open(&call),
-        Endpoint::Stream => Box::pin(stream::open(call)).await,
-        Endpoint::EndStream => Box::pin(stream::end(call)).await,
-        Endpoint::Nack => Box::pin(messages::nack(call)).await,
-        Endpoint::Reject => Box::pin(messages::reject(call)).await,
-        Endpoint::Extend => Box::pin(messages::extend(call)).await,
-        Endpoint::Dead => Box::pin(dead::list(&call, &fields)).await,
-        Endpoint::PeekDead => Box::pin(dead::peek(&call, &fields)).await,
-        Endpoint::DeadGroups => Box::pin(search::dead_groups(&call)).await,
-        Endpoint::Search => Box::pin(search::search(&call, &fields)).await,
-        Endpoint::RunNow => Box::pin(search::run_now(&call)).await,
-        Endpoint::Trace => Box::pin(search::trace(&call)).await,
-        Endpoint::Redrive => Box::pin(dead::redrive(call)).await,
-        Endpoint::Purge => Box::pin(queue::purge(call)).await,
-        Endpoint::Reconcile => Box::pin(queue::reconcile(call)).await,
-        Endpoint::Pause => Box::pin(queue::pause(&call, true)).await,
-        Endpoint::Resume => Box::pin(queue::pause(&call, false)).await,
-        Endpoint::Explain => Box::pin(queue::explain(&call)).await,
-        Endpoint::Consumers => Box::pin(queue::consumers(&call)).await,
-        Endpoint::DeclareThrottles => Box::pin(throttle::declare(call)).await,
-        Endpoint::Throttles => Box::pin(throttle::list(&call)).await,
-        Endpoint::Throttle => Box::pin(throttle::show(&call, &fields)).await,
-        Endpoint::Bucket => Box::pin(throttle::bucket(&call, &fields)).await,
-        Endpoint::Hold => Box::pin(throttle::hold(call)).await,
-        Endpoint::Schedules | Endpoint::QueueSchedules => {
-            Box::pin(schedules::list(&call, &fields)).await
-        }
-        Endpoint::Schedule
-        | Endpoint::SetSchedule
-        | Endpoint::DeleteSchedule
-        | Endpoint::PauseSchedule
-        | Endpoint::ResumeSchedule
-        | Endpoint::RunSchedule => Box::pin(schedules::one(call, &fields)).await,
-        Endpoint::AmqpConnections
-        | Endpoint::Routing
-        | Endpoint::AddRouting
-        | Endpoint::RemoveRouting => Box::pin(amqp::handle(call, &fields)).await,
-        Endpoint::Node => Box::pin(node::show(&call)).await,
-        Endpoint::Cluster => Box::pin(cluster::show(&call)).await,
-        Endpoint::Drain | Endpoint::Activate | Endpoint::Leave | Endpoint::MoveCopy => {
-            Box::pin(cluster::change(call)).await
-        }
-        Endpoint::Backup => Box::pin(backup::save(&call, &fields)).await,
-        Endpoint::CheckRestore | Endpoint::Restore | Endpoint::FinishRestore => {
-            Box::pin(backup::restore(call, &fields)).await
-        }
-        Endpoint::AbortRestore => Box::pin(backup::abort(&call, &fields)).await,
-        Endpoint::Limits => node::limits(&call),
-        Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,
-        Endpoint::Rates => Box::pin(rates::show(&call)).await,
-        Endpoint::SetRates => Box::pin(rates::change(call, &fields)).await,
-        Endpoint::Tenants => Box::pin(rates::tenants(&call, &fields)).await,
-        Endpoint::Budget => Box::pin(rates::budget(&call)).await,
-        Endpoint::Attention => Box::pin(node::attention(&call)).await,
-        Endpoint::Audit => node::audit(&call, &fields),
-        Endpoint::Settings => node::settings(&call),
-        Endpoint::Tokens => Box::pin(access::list(&call)).await,
-        Endpoint::CreateToken => Box::pin(access::create(call)).await,
-        Endpoint::RevokeToken => Box::pin(access::revoke(&call)).await,
-        Endpoint::Session => Ok(access::session(&call)),
-        Endpoint::LogIn => access::log_in(&call),
-        Endpoint::LogOut => Ok(access::log_out(&call)),
-    }
+    (call.route.endpoint.handler)(&mut call).await
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::http::route::ROUTES;
 
     #[test]
     fn a_query_has_known_fields_and_each_once() {
-        let route = ROUTES.iter().find(|route| route.endpoint == Endpoint::Queues).unwrap();
+        let route = ROUTES.iter().find(|route| route.endpoint.name == "Queues").unwrap();
         let read = |text| query(route, text).map_err(|problem| problem.code.status());
         assert_eq!(read(""), Ok(vec![]));
         let both = vec![("after", "a b&c+".to_owned()), ("limit", "5".to_owned())];

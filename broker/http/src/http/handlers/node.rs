@@ -1,6 +1,6 @@
 //! The node: what it is, how it is, its limits.
 
-use super::{Call, Given, field, limit, whole};
+use super::{Call, Given, field, flag, limit, whole};
 use crate::http::answer::Answer;
 use crate::http::condition::if_match;
 use crate::http::error::Problem;
@@ -23,18 +23,26 @@ Plimsoll: durable work queues.
   /openapi.json      all routes, with their fields and errors
 ";
 
-pub(super) async fn metrics(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let text = call.caller.metrics(fields.first().map(|(_, prefix)| prefix.as_str())).await?;
+pub(in crate::http) async fn probe(call: &Call<'_>) -> Given {
+    super::probe(call.route, &call.front.common, true)
+}
+
+pub(in crate::http) async fn openapi(_: &Call<'_>) -> Given {
+    Ok(Answer::typed("application/json", &include_bytes!("../../../openapi.json")[..]))
+}
+
+pub(in crate::http) async fn metrics(call: &Call<'_>) -> Given {
+    let text = call.caller.metrics(call.fields.first().map(|(_, prefix)| prefix.as_str())).await?;
     Ok(Answer::typed("text/plain; version=0.0.4; charset=utf-8", text))
 }
 
-pub(super) async fn show(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &NodeResponse::of(call.front, call.caller.node().await?).await))
 }
 
-pub(super) fn history(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (caller, after) = (call.caller, whole(fields, "after")?);
-    let history = if super::survey::is_day(fields)? {
+pub(in crate::http) async fn history(call: &Call<'_>) -> Given {
+    let (caller, after) = (call.caller, whole(call.fields, "after")?);
+    let history = if super::survey::is_day(call.fields)? {
         caller.node_day(after)
     } else {
         caller.node_history(after)
@@ -42,17 +50,17 @@ pub(super) fn history(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     Ok(Answer::json(200, &history?))
 }
 
-pub(super) async fn attention(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn attention(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &AttentionResponse { items: call.caller.attention().await? }))
 }
 
-pub(super) fn settings(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn settings(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &SettingsResponse { settings: call.caller.settings()? }))
 }
 
-pub(super) fn audit(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (after, limit) = (whole(fields, "after")?, limit(fields)?);
-    let mut entries = match field(fields, "order") {
+pub(in crate::http) async fn audit(call: &Call<'_>) -> Given {
+    let (after, limit) = (whole(call.fields, "after")?, limit(call.fields)?);
+    let mut entries = match field(call.fields, "order") {
         None | Some("oldest") => call.caller.audit(after.unwrap_or(0), limit + 1)?,
         Some("newest") => {
             let all = call.caller.audit(0, usize::MAX)?.into_iter().rev();
@@ -68,23 +76,15 @@ pub(super) fn audit(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     Ok(Answer::json(200, &AuditResponse { entries, next }))
 }
 
-/// Whether a change is to outlast restarts.
-pub(super) fn flag(fields: &[(&str, String)], name: &str) -> Result<bool, Problem> {
-    field(fields, name).map_or(Ok(false), |text| {
-        text.parse()
-            .map_err(|_| Problem::invalid(format!("{name} is {text:?}; expected true or false")))
-    })
-}
-
 fn tagged(limits: &Limits) -> Answer {
     Answer::json(200, limits).with(ETAG, &format!("\"{}\"", limits_tag(limits)))
 }
 
-pub(super) fn limits(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn limits(call: &Call<'_>) -> Given {
     Ok(tagged(&call.caller.limits()?))
 }
 
-pub(super) async fn set_limits(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (keep, wanted) = (flag(fields, "keep")?, if_match(&call.parts.headers)?);
+pub(in crate::http) async fn set_limits(call: &mut Call<'_>) -> Given {
+    let (keep, wanted) = (flag(call.fields, "keep")?, if_match(&call.parts.headers)?);
     Ok(tagged(&call.caller.change_limits(call.json().await?, keep, wanted).await?))
 }

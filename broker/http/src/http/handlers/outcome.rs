@@ -6,9 +6,9 @@ use crate::http::wire::{FinishedResponse, OutcomeResponse};
 use crate::service::Standing;
 use std::time::Duration;
 
-pub(super) async fn show(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
     let (name, seq) = (call.queue()?, call.message()?);
-    let wait = Duration::from_millis(whole(fields, "wait_ms")?.unwrap_or(0));
+    let wait = Duration::from_millis(whole(call.fields, "wait_ms")?.unwrap_or(0));
     let standing = call.caller.outcome(name, seq, wait).await?;
     let status = if matches!(standing, Standing::Open { .. }) { 202 } else { 200 };
     let mut response = OutcomeResponse::new(name, seq, standing);
@@ -23,9 +23,9 @@ pub(super) async fn show(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     call.held(Answer::json(status, &response)).await
 }
 
-pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (limit, before) = (limit(fields)?, whole(fields, "after")?.unwrap_or(u64::MAX));
-    let found = call.caller.finished(field(fields, "queue"), before, limit + 1).await?;
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
+    let (limit, before) = (limit(call.fields)?, whole(call.fields, "after")?.unwrap_or(u64::MAX));
+    let found = call.caller.finished(field(call.fields, "queue"), before, limit + 1).await?;
     let next = (found.len() > limit).then(|| found[limit - 1].0);
     let finished =
         found.iter().take(limit).map(|(_, name, of)| OutcomeResponse::finished(name, of));

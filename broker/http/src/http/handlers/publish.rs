@@ -27,7 +27,7 @@ use std::time::Duration;
 /// What a refusal tells to wait where it does not say more exactly.
 pub(super) const HINT: Duration = Duration::from_secs(1);
 
-pub(super) async fn publish(call: Call<'_>) -> Given {
+pub(in crate::http) async fn publish(call: &mut Call<'_>) -> Given {
     let (peer, front, bill) = (call.peer, call.front, call.caller.bill());
     let (mut given, budget) = if call.queue.is_some() {
         (to_one_queue(call, &bill).await, bill.budget())
@@ -56,7 +56,7 @@ pub(super) async fn pause(peer: &Peer, hint: Duration) {
 }
 
 /// Whether this connection takes a publish with such a body now.
-pub(in crate::http) fn check_taken(call: &Call<'_>) -> Result<(), Problem> {
+pub(super) fn check_taken(call: &Call<'_>) -> Result<(), Problem> {
     check_connection(call.front, call.peer)?;
     call.check_body()
 }
@@ -148,8 +148,8 @@ pub(super) fn admitted(
     Ok((body, hold))
 }
 
-async fn to_one_queue(mut call: Call<'_>, bill: &Bill) -> Given {
-    check_taken(&call)?;
+async fn to_one_queue(call: &mut Call<'_>, bill: &Bill) -> Given {
+    check_taken(call)?;
     let queue =
         call.queue.take().ok_or_else(|| Problem::new(Code::NotFound, "the path names no queue"))?;
     let job = match call.header("job-receipt")? {
@@ -162,7 +162,13 @@ async fn to_one_queue(mut call: Call<'_>, bill: &Bill) -> Given {
         None => None,
     };
     let caller = call.caller;
-    let call = Call { caller: job.as_deref().unwrap_or(caller), ..call };
+    let call = &mut Call {
+        caller: job.as_deref().unwrap_or(caller),
+        body: call.body,
+        queue: None,
+        throttle: None,
+        ..*call
+    };
     let given = match call.header(CONTENT_TYPE.as_str())?.is_some_and(is_lines) {
         true => many(call, bill, &queue).await,
         false => one(call, bill, &queue).await,
@@ -178,12 +184,6 @@ fn serves_queue(header: Option<&str>) -> Result<bool, Problem> {
     text.parse().map_err(|_| {
         Problem::invalid(format!("Job-Serves-Queue is {text:?}; expected true or false"))
     })
-}
-
-/// What the body of a publish to one queue may be.
-pub(in crate::http) fn takes(call: &Call<'_>) -> Result<Takes, Problem> {
-    let is_many = call.header(CONTENT_TYPE.as_str())?.is_some_and(is_lines);
-    Ok(if is_many { Takes::Lines } else { Takes::Payload(call.front.service.bounds().payload_max) })
 }
 
 /// Whether a body of this type is lines of JSON. It has no registered name, and goes by several.
@@ -241,9 +241,9 @@ fn message(call: &Call<'_>) -> Result<NewMessage, Problem> {
     Ok(message)
 }
 
-async fn one(mut call: Call<'_>, bill: &Bill, queue: &QueueName) -> Given {
-    let mut message = message(&call)?;
-    let (payload, hold) = read(&mut call, bill, Some(queue), Some(&message)).await?;
+async fn one(call: &mut Call<'_>, bill: &Bill, queue: &QueueName) -> Given {
+    let mut message = message(call)?;
+    let (payload, hold) = read(call, bill, Some(queue), Some(&message)).await?;
     message.payload = payload;
     let result = call.caller.publish(bill, queue, vec![message], hold).await?.pop();
     let missing = || {
@@ -276,9 +276,9 @@ pub(super) fn check_no_single(call: &Call<'_>) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn many(mut call: Call<'_>, bill: &Bill, queue: &QueueName) -> Given {
-    check_no_single(&call)?;
-    let (body, hold) = read(&mut call, bill, Some(queue), None).await?;
+async fn many(call: &mut Call<'_>, bill: &Bill, queue: &QueueName) -> Given {
+    check_no_single(call)?;
+    let (body, hold) = read(call, bill, Some(queue), None).await?;
     let (bounds, name) = (call.front.service.bounds(), queue.clone());
     let read = move |body: &[u8], caller: &Caller| {
         let payload_max = caller.payload_max(Some(&name), body.len());

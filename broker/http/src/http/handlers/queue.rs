@@ -1,7 +1,7 @@
 //! Queues: declared, shown, emptied, paused, deleted.
 
 use super::{Call, Given, field, limit};
-use crate::api::{Declared, QueueConfig};
+use crate::api::{Declared, QueueSettings};
 use crate::http::answer::Answer;
 use crate::http::condition::if_match;
 use crate::http::error::Problem;
@@ -11,10 +11,9 @@ use crate::http::wire::{
 };
 use crate::name::QueueName;
 use crate::service::{Purge, QueueReport};
+use http::HeaderName;
 use http::header::ETAG;
-use http::{HeaderName, Version};
 use serde_json::{Map, Value};
-use std::sync::atomic::Ordering;
 
 /// The shard of a queue that is shown.
 const SHARD: HeaderName = HeaderName::from_static("plimsoll-shard");
@@ -23,85 +22,57 @@ fn etag(revision: u64) -> String {
     format!("\"{revision}\"")
 }
 
-pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let limit = limit(fields)?;
-    if is_earlier_definitions(call) {
-        call.peer.is_earlier_command.store(true, Ordering::Relaxed);
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
+    if super::survey::is_asked_for(call.fields) {
+        return super::survey::list(call).await;
     }
-    let found = call.caller.queues(field(fields, "after"), limit + 1).await?;
+    let limit = limit(call.fields)?;
+    let found = call.caller.queues(field(call.fields, "after"), limit + 1).await?;
     let next = (found.len() > limit).then(|| found[limit - 1].name.as_str().to_owned());
     let queues = found.iter().take(limit).map(Into::into).collect();
     Ok(Answer::json(200, &QueuesResponse { queues, next, total: None }))
 }
 
-pub(super) async fn declare(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn declare(call: &mut Call<'_>) -> Given {
     let (wanted, body) = (if_match(&call.parts.headers)?, call.bytes().await?);
     let (settings, name) = (request::read_or_default(&body)?, call.queue()?);
     let named: Map<String, Value> = request::read_or_default(&body).unwrap_or_default();
     let named = named.into_iter().map(|(name, _)| name).collect();
-    Ok(declared(name, call.caller.declare_config(name, settings, named, wanted).await?))
+    Ok(declared(name, call.caller.declare(name, settings, named, wanted).await?))
 }
 
 /// A merge patch of the settings.
-pub(super) async fn change(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn change(call: &mut Call<'_>) -> Given {
     let (wanted, patch) = (if_match(&call.parts.headers)?, call.json().await?);
     let name = call.queue()?;
-    Ok(declared(name, call.caller.change_config(name, patch, wanted).await?))
+    Ok(declared(name, call.caller.change(name, patch, wanted).await?))
 }
 
-fn declared(name: &QueueName, (settings, declared): (QueueConfig, Declared)) -> Answer {
+fn declared(name: &QueueName, (settings, declared): (QueueSettings, Declared)) -> Answer {
     let status = if declared == Declared::Created { 201 } else { 200 };
     let give = DeclaredResponse::new(name.as_str(), settings, declared);
     Answer::json(status, &give).with(ETAG, &etag(give.revision))
 }
 
-/// Whether this is the very request with which `plimsoll definitions` of 0.2.0 lists the queues, before it reads each on the same
-/// connection. That command names no version. Later ones pass on settings that they do not know, so add no other such guess.
-fn is_earlier_definitions(call: &Call<'_>) -> bool {
-    call.parts.uri.path_and_query().is_some_and(|asked| asked == "/api/v1/queue?limit=1000")
-        && is_bare(call)
-}
-
-/// A proxy may put the requests of several clients on one connection, so each request must look like that command's.
-fn is_bare(call: &Call<'_>) -> bool {
-    let is_its_own = |name: &HeaderName| matches!(name.as_str(), "authorization" | "intended-path");
-    call.parts.version == Version::HTTP_2 && call.parts.headers.keys().all(is_its_own)
-}
-
-/// That command exports all settings that it is shown, but applies only a file whose settings it knows. Lengths are shown where its
-/// release had them, so that a queue made from the file has a limit too.
-fn to_earlier_settings(settings: &mut QueueConfig) {
-    let extra = std::mem::take(&mut settings.extra);
-    if settings.max_messages == 0 {
-        settings.max_messages = extra.max_ready.map_or(0, |max| max.max(1));
-    }
-    if settings.max_bytes == 0 {
-        settings.max_bytes = extra.max_ready_bytes;
-    }
-}
-
-pub(super) async fn show(call: &Call<'_>) -> Given {
-    let QueueReport { view, totals, throttles, shard, extra, balance, .. } =
-        call.caller.report(call.queue()?).await?;
-    let mut shown = QueueResponse::new(&view, extra, totals, balance, throttles);
-    if call.peer.is_earlier_command.load(Ordering::Relaxed) && is_bare(call) {
-        to_earlier_settings(&mut shown.settings);
-    }
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
+    let QueueReport { view, totals, throttles, shard, balance } =
+        call.caller.show(call.queue()?).await?;
+    let shown = QueueResponse::new(&view, totals, balance, throttles);
     let mut answer = Answer::json(200, &shown);
     answer.headers.extend(shard.map(|shard| (SHARD, u16::from(shard).into())));
     Ok(answer.with(ETAG, &etag(view.summary.revision)))
 }
 
-pub(super) async fn delete(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+pub(in crate::http) async fn delete(call: &Call<'_>) -> Given {
     let (name, wanted) = (call.queue()?, if_match(&call.parts.headers)?);
-    let (deleted, is_known) = match super::flag(fields, "if_empty")? {
+    let (deleted, is_known) = match super::flag(call.fields, "if_empty")? {
         true => call.caller.delete_if_empty(name, wanted, crate::api::Ignored::Nothing).await?,
         false => call.caller.delete(name, wanted).await?,
     };
     Ok(Answer::json(200, &DeletedResponse::new(&deleted, is_known)))
 }
 
-pub(super) async fn purge(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn purge(call: &mut Call<'_>) -> Given {
     let ask: PurgeRequest = call.json_or_default().await?;
     let which = match (ask.only, ask.filter) {
         (Some(PurgeOnly::Dead), filter) => Purge::Dead(filter.map(TryInto::try_into).transpose()?),
@@ -112,21 +83,25 @@ pub(super) async fn purge(mut call: Call<'_>) -> Given {
     Ok(Answer::json(200, &call.caller.purge(call.queue()?, which).await?))
 }
 
-pub(super) async fn reconcile(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn reconcile(call: &mut Call<'_>) -> Given {
     let ReconcileRequest { action } = call.json().await?;
     Ok(Answer::json(200, &call.caller.reconcile(call.queue()?, action).await?))
 }
 
-pub(super) async fn pause(call: &Call<'_>, paused: bool) -> Given {
-    Ok(Answer::json(200, &call.caller.pause(call.queue()?, paused).await?))
+pub(in crate::http) async fn pause(call: &Call<'_>) -> Given {
+    Ok(Answer::json(200, &call.caller.pause(call.queue()?, true).await?))
 }
 
-pub(super) async fn explain(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn resume(call: &Call<'_>) -> Given {
+    Ok(Answer::json(200, &call.caller.pause(call.queue()?, false).await?))
+}
+
+pub(in crate::http) async fn explain(call: &Call<'_>) -> Given {
     let explained = call.caller.explain(call.queue()?).await?;
     Ok(Answer::json(200, &ExplainedResponse::from(&explained)))
 }
 
-pub(super) async fn consumers(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn consumers(call: &Call<'_>) -> Given {
     let consumers = call.caller.consumers(call.queue()?).await?;
     let consumers = consumers.iter().map(Into::into).collect();
     Ok(Answer::json(200, &ConsumersResponse { consumers }))

@@ -1,6 +1,6 @@
 //! Rates: their settings, and budgets.
 
-use super::{Call, Given, field, limit, node};
+use super::{Call, Given, field, flag, limit};
 use crate::http::answer::Answer;
 use crate::http::rates::tell;
 use crate::http::wire::{self, BudgetResponse, TenantsResponse};
@@ -30,22 +30,23 @@ pub(super) async fn page_with_payloads<T: Send + 'static>(
     given
 }
 
-pub(super) async fn budget(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn budget(call: &Call<'_>) -> Given {
     let (tenant, budget) = call.caller.rate_budget().await?;
     Ok(Answer::json(200, &BudgetResponse::new(tenant, &budget)))
 }
 
-pub(super) async fn tenants(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let tenants = call.caller.tenants(field(fields, "q").unwrap_or(""), limit(fields)?).await?;
+pub(in crate::http) async fn tenants(call: &Call<'_>) -> Given {
+    let tenants =
+        call.caller.tenants(field(call.fields, "q").unwrap_or(""), limit(call.fields)?).await?;
     Ok(Answer::json(200, &TenantsResponse::from(tenants)))
 }
 
-pub(super) async fn show(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &call.caller.rates().await?))
 }
 
-pub(super) async fn change(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (keep, is_brief) = (node::flag(fields, "keep")?, node::flag(fields, "brief")?);
+pub(in crate::http) async fn change(call: &mut Call<'_>) -> Given {
+    let (keep, is_brief) = (flag(call.fields, "keep")?, flag(call.fields, "brief")?);
     let patch = call.json().await?;
     let rates = call.caller.patch_rates(patch, keep, is_brief).await?;
     Ok(Answer::typed("application/json", wire::rates(&rates)))

@@ -1,13 +1,13 @@
 //! Finding messages, and why they fail.
 
 use super::{Call, Given, field, limit, rates};
-use crate::api::{Fit, FoundState, Query, Search, Seq};
+use crate::api::{Fit, FoundState, Search, Seq};
 use crate::http::answer::Answer;
 use crate::http::error::Problem;
 
-pub(super) async fn search(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+pub(in crate::http) async fn search(call: &Call<'_>) -> Given {
     // An empty field of a form asks for nothing.
-    let text = |name| field(fields, name).filter(|text| !text.is_empty());
+    let text = |name| field(call.fields, name).filter(|text| !text.is_empty());
     let state = |name| {
         let all = "ready, delayed, retrying, in_flight, dead or finished";
         FoundState::named(name)
@@ -24,14 +24,6 @@ pub(super) async fn search(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
     };
     let ids = text("ids").into_iter().flat_map(|all| all.split(','));
     let ids: Result<_, _> = ids.map(|id| id.trim().parse().map(Seq)).collect();
-    let base = Search {
-        state: text("state").map(state).transpose()?,
-        correlation_id: text("correlation_id").map(str::to_owned),
-        header: text("header").map(header),
-        text: text("text").map(str::to_owned),
-        after: text("after").map(str::to_owned),
-        limit: limit(fields)?,
-    };
     let is_newest_first = match text("order") {
         None | Some("oldest") => false,
         Some("newest") => true,
@@ -40,28 +32,33 @@ pub(super) async fn search(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
         }
     };
     let group = text("group").map(|id| id.parse().map(Seq)).transpose();
-    let query = Query {
+    let query = Search {
         is_newest_first,
         group: group.map_err(|_| Problem::invalid("group: expected the id of a message"))?,
-        base,
+        state: text("state").map(state).transpose()?,
+        correlation_id: text("correlation_id").map(str::to_owned),
+        header: text("header").map(header),
+        text: text("text").map(str::to_owned),
+        after: text("after").map(str::to_owned),
+        limit: limit(call.fields)?,
         typed_header: text("header").map(str::to_owned),
         job: text("job").map(str::to_owned),
         fit: text("match").map(fit).transpose()?,
         ids: ids.map_err(|_| Problem::invalid("ids: expected numbers with commas between them"))?,
     };
-    let found = call.caller.find(call.queue()?, query).await?;
+    let found = call.caller.search(call.queue()?, query).await?;
     rates::page(call, found, |found| Answer::json(200, &found)).await
 }
 
-pub(super) async fn run_now(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn run_now(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &call.caller.run_now(call.queue()?, call.message()?).await?))
 }
 
-pub(super) async fn trace(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn trace(call: &Call<'_>) -> Given {
     call.held(Answer::json(200, &call.caller.trace(call.queue()?, call.message()?).await?)).await
 }
 
-pub(super) async fn dead_groups(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn dead_groups(call: &Call<'_>) -> Given {
     let groups = call.caller.dead_groups(call.queue()?).await?;
     rates::page(call, groups, |groups| Answer::json(200, &groups)).await
 }

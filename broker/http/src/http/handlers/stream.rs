@@ -26,7 +26,7 @@ struct Stream {
     _memory: Charge,
 }
 
-pub(super) async fn open(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn open(call: &mut Call<'_>) -> Given {
     let StreamRequest { credit, lease_ms, consumer, session, throttles } =
         call.json_or_default().await?;
     let ask = ReceiveRequest { lease_ms, consumer, session, throttles, ..Default::default() };
@@ -47,7 +47,7 @@ pub(super) async fn open(mut call: Call<'_>) -> Given {
     Ok(answer)
 }
 
-pub(super) async fn end(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn end(call: &mut Call<'_>) -> Given {
     let EndStreamRequest { stream, keep } = call.json().await?;
     let ended = call.caller.end_subscription(call.queue()?, stream, keep).await?;
     Ok(Answer::json(200, &EndedResponse { ended }))

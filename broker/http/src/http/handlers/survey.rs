@@ -20,26 +20,31 @@ fn order(text: &str) -> Result<Order, Problem> {
     })
 }
 
-pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    if field(fields, "after").is_some() {
+pub(super) async fn list(call: &Call<'_>) -> Given {
+    if field(call.fields, "after").is_some() {
         return Err(Problem::invalid("a list that is sorted or filtered takes offset, not after"));
     }
-    let (order, limit) = (field(fields, "sort").map_or(Ok(Order::Name), order)?, limit(fields)?);
-    let offset = usize::try_from(whole(fields, "offset")?.unwrap_or(0)).unwrap_or(usize::MAX);
-    let [prefix, part] = ["prefix", "q"].map(|of| field(fields, of).unwrap_or_default().to_owned());
+    let (order, limit) =
+        (field(call.fields, "sort").map_or(Ok(Order::Name), order)?, limit(call.fields)?);
+    let offset = usize::try_from(whole(call.fields, "offset")?.unwrap_or(0)).unwrap_or(usize::MAX);
+    let [prefix, part] =
+        ["prefix", "q"].map(|of| field(call.fields, of).unwrap_or_default().to_owned());
     let (page, total) =
         call.caller.survey(Selection { prefix, part, order, offset, limit }).await?;
     let queues = page.into_iter().map(Into::into).collect();
     Ok(Answer::json(200, &QueuesResponse { queues, next: None, total: Some(total as u64) }))
 }
 
-pub(super) async fn history(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let after = whole(fields, "after")?;
+pub(in crate::http) async fn history(call: &Call<'_>) -> Given {
+    let after = whole(call.fields, "after")?;
     let (history, since_ms) =
-        call.caller.queue_history_since(call.queue()?, is_day(fields)?).await?;
+        call.caller.queue_history(call.queue()?, is_day(call.fields)?).await?;
     Ok(Answer::json(
         200,
-        &QueueHistoryResponse { since_ms, ..QueueHistoryResponse::new(history, after) },
+        &QueueHistoryResponse {
+            since_ms: Some(since_ms),
+            ..QueueHistoryResponse::new(history, after)
+        },
     ))
 }
 

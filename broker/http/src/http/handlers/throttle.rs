@@ -12,7 +12,7 @@ use std::time::Duration;
 const TOP_DEFAULT: usize = 10;
 const TOP_MAX: usize = 100;
 
-pub(super) async fn declare(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn declare(call: &mut Call<'_>) -> Given {
     let ThrottlesRequest { session, throttles, lapse_ms } = call.json().await?;
     if session.is_none() && throttles.is_empty() {
         return Err(Problem::invalid(
@@ -27,22 +27,24 @@ pub(super) async fn declare(mut call: Call<'_>) -> Given {
     Ok(Answer::json(200, &ActiveThrottlesResponse { throttles }))
 }
 
-pub(super) async fn list(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn list(call: &Call<'_>) -> Given {
     Ok(Answer::json(200, &ThrottlesResponse { throttles: call.caller.throttles().await? }))
 }
 
-pub(super) async fn show(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let top =
-        fields.first().map_or(Ok(TOP_DEFAULT), |(name, text)| number(name, text, 0, TOP_MAX))?;
+pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
+    let top = call
+        .fields
+        .first()
+        .map_or(Ok(TOP_DEFAULT), |(name, text)| number(name, text, 0, TOP_MAX))?;
     Ok(Answer::json(200, &call.caller.throttle(call.throttle()?, top).await?))
 }
 
-pub(super) async fn bucket(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
-    let key = fields.iter().map(|(_, value)| value.clone()).collect();
+pub(in crate::http) async fn bucket(call: &Call<'_>) -> Given {
+    let key = call.fields.iter().map(|(_, value)| value.clone()).collect();
     Ok(Answer::json(200, &call.caller.bucket(call.throttle()?, key).await?))
 }
 
-pub(super) async fn hold(mut call: Call<'_>) -> Given {
+pub(in crate::http) async fn hold(call: &mut Call<'_>) -> Given {
     let HoldRequest { key, for_ms } = call.json().await?;
     let held = call.caller.hold_bucket(call.throttle()?, key, Duration::from_millis(for_ms));
     Ok(Answer::json(200, &held.await?))

@@ -9,7 +9,7 @@ use crate::http::front::Front;
 use crate::http::large::Sender;
 use crate::http::link::Link;
 use crate::http::path;
-use crate::http::route::{Endpoint, Found};
+use crate::http::route::{Found, Role};
 use crate::http::watch::Peer;
 use crate::name::QueueName;
 use crate::service::Purpose;
@@ -45,7 +45,7 @@ pub(in crate::http) fn note_wrong_host(
     problem: &Problem,
 ) {
     if let (Some(front), Found::Route(route, named)) = (front, found)
-        && route.endpoint == Endpoint::Webhook
+        && route.endpoint.role == Role::Webhook
         && let Some(Ok(queue)) = named.queue.map(path::queue_name)
     {
         let why = "their header Host has a name that is not in broker.hosts";
@@ -86,4 +86,9 @@ async fn store(
     let text = webhook.take(&header, body, hold).await?;
     link.seat.leave();
     Ok(Answer::typed(TEXT, text))
+}
+
+/// A webhook goes to [`take`] before anybody logs in, so no call gets here.
+pub(in crate::http) async fn refuse(_: &super::Call<'_>) -> Given {
+    Err(Problem::new(Code::Internal, "a webhook has no login"))
 }

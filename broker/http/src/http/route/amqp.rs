@@ -1,7 +1,7 @@
 //! The rows of the table for exchanges, bindings and the connections of AMQP.
 
+use super::Route;
 use super::parts::*;
-use super::{Endpoint, Route};
 use crate::api::FaultKind;
 use crate::http::error::Code;
 use crate::routing::Routing;
@@ -9,7 +9,7 @@ use crate::service::AmqpConnections;
 
 pub(super) const CONNECTIONS: Route = get(
     "/api/v1/amqp/connections",
-    Endpoint::AmqpConnections,
+    endpoint!(AmqpConnections, ShowNode, amqp::connections),
     "Lists the connections of AMQP.",
     &[ok("The first of them.", json(schema!(AmqpConnections)))],
 )
@@ -17,7 +17,7 @@ pub(super) const CONNECTIONS: Route = get(
 
 pub(super) const SHOW: Route = get(
     "/api/v1/amqp/routing",
-    Endpoint::Routing,
+    endpoint!(Routing, ShowThrottles, amqp::routing),
     "Lists all exchanges and bindings that the token covers.",
     &[ok("All of them.", json(schema!(Routing)))],
 )
@@ -25,7 +25,7 @@ pub(super) const SHOW: Route = get(
 
 pub(super) const ADD: Route = post(
     "/api/v1/amqp/routing/add",
-    Endpoint::AddRouting,
+    endpoint!(AddRouting, Administer, amqp::add_routing),
     "Adds exchanges, flags of queues and bindings, one after another. What exists stays as it is.",
     &[ok("All is done.", json(schema!(object)))],
 )
@@ -39,7 +39,7 @@ pub(super) const ADD: Route = post(
 
 pub(super) const REMOVE: Route = Route {
     path: "/api/v1/amqp/routing/remove",
-    endpoint: Endpoint::RemoveRouting,
+    endpoint: endpoint!(RemoveRouting, Administer, amqp::remove_routing),
     summary: "Removes bindings, and exchanges with all their bindings. The flags of a queue go only with the queue.",
     ..ADD
 };

@@ -1,7 +1,7 @@
 //! The rows of the table for backups.
 
 use super::parts::*;
-use super::{Content, Endpoint, Field, Route, RouteMethod};
+use super::{Content, Field, Route, RouteMethod};
 use crate::api::FaultKind;
 use crate::http::error::Code;
 use crate::http::wire::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
@@ -20,7 +20,7 @@ const ERRORS: &[Code] = &[
 
 pub(super) const BACKUP: Route = get(
     "/api/v1/backup",
-    Endpoint::Backup,
+    endpoint!(Backup, Administer, backup::save),
     "Streams a backup. One runs at a time.",
     &[ok("The file. It is whole only if it passes `plimsoll backup verify`.", RECORDS)],
 )
@@ -32,7 +32,7 @@ pub(super) const BACKUP: Route = get(
 
 pub(super) const RESTORE: Route = post(
     "/api/v1/restore",
-    Endpoint::Restore,
+    endpoint!(Restore, Administer, backup::restore),
     "Stores records of one queue of a backup. It is safe to repeat.",
     &[ok("They are stored.", json(schema!(object)))],
 )
@@ -48,7 +48,7 @@ pub(super) const RESTORE: Route = post(
 
 pub(super) const CHECK: Route = Route {
     path: "/api/v1/restore/check",
-    endpoint: Endpoint::CheckRestore,
+    endpoint: endpoint!(CheckRestore, Administer, backup::check_restore),
     summary: "Checks that the queues among these records can be restored, and changes nothing.",
     query: &[
         NAME,
@@ -62,7 +62,7 @@ pub(super) const CHECK: Route = Route {
 
 pub(super) const FINISH: Route = Route {
     path: "/api/v1/restore/finish",
-    endpoint: Endpoint::FinishRestore,
+    endpoint: endpoint!(FinishRestore, Administer, backup::finish_restore),
     summary: "Lets the queues of a restore be served. The body is the record `admin`, or empty.",
     query: &[NAME],
     successes: &[ok("They are served.", json(schema!(FinishedRestoreResponse)))],
@@ -71,7 +71,7 @@ pub(super) const FINISH: Route = Route {
 
 pub(super) const ABORT: Route = Route {
     method: RouteMethod::Delete,
-    endpoint: Endpoint::AbortRestore,
+    endpoint: endpoint!(AbortRestore, Administer, backup::abort),
     summary: "Deletes the queues that a restore has left unfinished.",
     query: &[PREFIX],
     body: &[],

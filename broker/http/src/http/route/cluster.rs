@@ -9,7 +9,7 @@ use crate::service::ClusterView;
 
 pub(super) const CLUSTER: Route = get(
     "/api/v1/cluster",
-    Endpoint::Cluster,
+    endpoint!(Cluster, ShowNode, cluster::show, Diagnosis),
     "Shows the cluster: its nodes, and the leader and replicas of each shard. A node without a majority answers too.",
     &[ok("The cluster.", json(schema!(ClusterView)))],
 );
@@ -38,7 +38,7 @@ pub(super) const fn change_node(
 
 pub(super) const MOVE_COPY: Route = change_node(
     "/api/v1/cluster/move",
-    Endpoint::MoveCopy,
+    endpoint!(MoveCopy, Administer, cluster::move_copy),
     "Moves a shard's replica to another node, which must be up. Moving a new replica back cancels its move, also while its source is down.",
 )
 .body(&[json(schema!(MoveRequest))]);

@@ -1,7 +1,7 @@
 //! The rows of the table for requests to many queues.
 
 use super::parts::*;
-use super::{Content, Endpoint, Route, Success};
+use super::{Content, Route, Success};
 use crate::api::{FaultKind, Settled};
 use crate::frames;
 use crate::http::error::Code;
@@ -9,7 +9,7 @@ use crate::http::wire::{self, LineIn};
 
 pub(super) const PUBLISH: Route = post(
     "/api/v1/messages",
-    Endpoint::PublishToQueues,
+    endpoint!(PublishToQueues, Publish, publish::publish, Publish),
     "Publishes lines or frames that name their queues, at most 1,000 (`broker.publish_max`) and \
      4 MiB, or more where `max_payload_bytes` allows large messages.",
     &[ok(
@@ -29,7 +29,7 @@ pub(super) const PUBLISH: Route = post(
 
 pub(super) const ACK: Route = post(
     "/api/v1/ack",
-    Endpoint::AckInQueues,
+    endpoint!(AckInQueues, Consume, gathered::ack),
     "Finishes deliveries of many queues.",
     &[ok("A line for each queue.", lines(schema!(wire::QueueLine<Settled>)))],
 )
@@ -38,7 +38,7 @@ pub(super) const ACK: Route = post(
 
 pub(super) const CONNECTION: Route = get(
     "/api/v1/connection",
-    Endpoint::Connection,
+    endpoint!(Connection, Identify, binary::open),
     "Turns a connection of HTTP/1.1 into a binary one, for publishes, acks and streams.",
     &[Success { status: 101, ..ok("Binary requests can follow.", TEXT) }],
 );

@@ -13,6 +13,19 @@ pub(in crate::http) const fn number(name: &'static str, meaning: &'static str) -
     Field { name, meaning, number: true }
 }
 
+/// A name, what the caller must be allowed, the handler, and a [`Role`](super::Role) unless that is the plain one.
+macro_rules! endpoint {
+    ($name:ident, $operation:ident, $module:ident::$handler:ident $(, $role:ident)?) => {
+        super::Endpoint {
+            name: stringify!($name),
+            operation: crate::service::Operation::$operation,
+            // Boxed, or each request would carry the largest future of all routes.
+            handler: |call| Box::pin(crate::http::handlers::$module::$handler(call)),
+            role: [$(super::Role::$role,)? super::Role::Plain][0],
+        }
+    };
+}
+
 /// The schema of a body: of a type, of one of two, of the limits or of any object.
 #[cfg(all(test, feature = "schema"))]
 macro_rules! schema {

@@ -1,16 +1,16 @@
 //! The rows of the table for finding messages.
 
+use super::Route;
 use super::parts::*;
-use super::{Endpoint, Route};
-use crate::api::{DeadGroups, FaultKind, Hits, RunNow, Trace};
+use crate::api::{DeadGroups, FaultKind, Found, RunNow, Trace};
 use crate::http::error::Code;
 
 pub(super) const SEARCH: Route = get(
     "/api/v1/queue/{queue}/search",
-    Endpoint::Search,
+    endpoint!(Search, ListDead, search::search, Page),
     "Lists or searches messages in every state, and kept outcomes, one bounded step at a time. \
      All given fields must hold.",
-    &[ok("What this step has found.", json(schema!(Hits)))],
+    &[ok("What this step has found.", json(schema!(Found)))],
 )
 .query(&[
     field("state", "`ready`, `delayed`, `retrying`, `in_flight`, `dead` or `finished`."),
@@ -31,7 +31,7 @@ pub(super) const SEARCH: Route = get(
 
 pub(super) const RUN: Route = post(
     "/api/v1/queue/{queue}/messages/{id}/run",
-    Endpoint::RunNow,
+    endpoint!(RunNow, Manage, search::run_now),
     "Makes a delayed or retrying message ready now. Any other message stays as it is.",
     &[ok("Where the message stood.", json(schema!(RunNow)))],
 )
@@ -39,14 +39,14 @@ pub(super) const RUN: Route = post(
 
 pub(super) const TRACE: Route = get(
     "/api/v1/queue/{queue}/messages/{id}/trace",
-    Endpoint::Trace,
+    endpoint!(Trace, Consume, search::trace),
     "Shows the stack trace of a message's last failure that had one.",
     &[ok("The trace, or nulls.", json(schema!(Trace)))],
 );
 
 pub(super) const DEAD_GROUPS: Route = get(
     "/api/v1/queue/{queue}/dead/groups",
-    Endpoint::DeadGroups,
+    endpoint!(DeadGroups, ListDead, search::dead_groups, Page),
     "Counts dead messages by error, and in a dead-letter queue the first 10,000 letters.",
     &[ok("Groups.", json(schema!(DeadGroups)))],
 );

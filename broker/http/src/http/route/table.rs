@@ -3,11 +3,10 @@
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
 use super::{
-    Content, Endpoint, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search,
-    webhook,
+    Content, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search, webhook,
 };
 use crate::access::Grant;
-use crate::api::{Balance, FaultKind, Moved, Purged, QueueConfig, ThrottleView};
+use crate::api::{Balance, FaultKind, Moved, Purged, QueueSettings, ThrottleView};
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
@@ -24,26 +23,26 @@ use crate::service::HistoryResponse;
 pub(in crate::http) static ROUTES: &[Route] = &[
     get(
         "/",
-        Endpoint::Index,
+        endpoint!(Index, Identify, node::probe, Index),
         "A short page that says what this is and where to go on.",
         &[ok("The page.", TEXT)],
     ),
     get(
         "/healthz",
-        Endpoint::Health,
+        endpoint!(Health, Identify, node::probe, Health),
         "The process answers. This checks nothing else and waits for nothing.",
         &[ok("`ok`.", TEXT)],
     ),
     get(
         "/readyz",
-        Endpoint::Ready,
+        endpoint!(Ready, Identify, node::probe, Ready),
         "The broker takes work, and a node of a cluster has caught up since its start. A full disk makes this fail only while workers are refused.",
         &[ok("`ready`.", TEXT)],
     )
     .errors(&[Code::Fault(FaultKind::Unavailable)]),
     get(
         "/metrics",
-        Endpoint::Metrics,
+        endpoint!(Metrics, Monitor, node::metrics, Diagnosis),
         "Numbers for Prometheus.",
         &[ok("Text format 0.0.4.", TEXT)],
     )
@@ -53,7 +52,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     )]),
     get(
         "/openapi.json",
-        Endpoint::OpenApi,
+        endpoint!(OpenApi, Identify, node::openapi),
         "This document.",
         &[ok("OpenAPI 3.1.", json(schema!(object)))],
     ),
@@ -62,7 +61,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     gathered::CONNECTION,
     get(
         "/api/v1/queue",
-        Endpoint::Queues,
+        endpoint!(Queues, ShowQueues, queue::list),
         "Lists queues by name, byte for byte. With `sort`, `q`, `prefix` or `offset` each queue \
          has its `figures`.",
         &[ok("Queues.", json(schema!(QueuesResponse)))],
@@ -78,7 +77,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     route(
         RouteMethod::Put,
         "/api/v1/queue/{queue}",
-        Endpoint::Declare,
+        endpoint!(Declare, Declare, queue::declare, Settings),
         "Declares a queue. A new queue has the defaults for what you leave out. An existing queue \
          keeps some settings that you leave out, such as `throttles`.",
         &[
@@ -97,12 +96,12 @@ pub(in crate::http) static ROUTES: &[Route] = &[
             },
         ],
     )
-    .body(&[json(schema!(QueueConfig))])
+    .body(&[json(schema!(QueueSettings))])
     .errors(&[Code::Fault(FaultKind::OtherSettings), Code::Fault(FaultKind::Unknown)]),
     route(
         RouteMethod::Patch,
         "/api/v1/queue/{queue}",
-        Endpoint::Change,
+        endpoint!(Change, ManageQueue, queue::change, Settings),
         "Changes only the settings that the body names: a JSON merge patch (RFC 7396), in which \
          null is the default.",
         &[Success {
@@ -111,20 +110,20 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         }],
     )
     .body(&[
-        json(schema!(QueueConfig)),
-        Content { media: "application/merge-patch+json", schema: schema!(QueueConfig) },
+        json(schema!(QueueSettings)),
+        Content { media: "application/merge-patch+json", schema: schema!(QueueSettings) },
     ])
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     get(
         "/api/v1/queue/{queue}",
-        Endpoint::Show,
+        endpoint!(Show, ShowQueues, queue::show),
         "Shows a queue.",
         &[Success { headers: &[ETAG], ..ok("The queue.", json(schema!(QueueResponse))) }],
     ),
     route(
         RouteMethod::Delete,
         "/api/v1/queue/{queue}",
-        Endpoint::Delete,
+        endpoint!(Delete, ManageQueue, queue::delete, Settings),
         "Deletes a queue with all its messages.",
         &[ok("The queue is gone. The response says what it held.", json(schema!(DeletedResponse)))],
     )
@@ -132,7 +131,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::NotEmpty), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/messages",
-        Endpoint::Publish,
+        endpoint!(Publish, Publish, publish::publish, Publish),
         "Publishes the body as one message. With `application/x-ndjson`, `application/ndjson` or \
          `application/jsonl` each line is a message, at most 1,000 lines (`broker.publish_max`) \
          and 4 MiB, or more where `max_payload_bytes` allows large messages.",
@@ -210,21 +209,21 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     ]),
     get(
         "/api/v1/queue/{queue}/messages",
-        Endpoint::Peek,
+        endpoint!(Peek, Consume, messages::peek, Page),
         "Shows ready messages in the order of delivery, without leasing them.",
         &[ok("Messages.", json(schema!(MessagesResponse<'static>)))],
     )
     .query(&[number("max", "The most entries, 1 to 32; 1 by default.")]),
     get(
         "/api/v1/queue/{queue}/messages/{id}",
-        Endpoint::Message,
+        endpoint!(Message, Consume, messages::show),
         "Shows one message with its payload, in any state, without leasing it.",
         &[ok("The message.", json(schema!(OneMessageResponse<'static>)))],
     ),
     route(
         RouteMethod::Delete,
         "/api/v1/queue/{queue}/messages/{id}",
-        Endpoint::Cancel,
+        endpoint!(Cancel, Manage, messages::cancel),
         "Cancels a message: it is never delivered again.",
         &[
             ok("The message is gone.", json(schema!(CancelledResponse))),
@@ -238,7 +237,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::MessageInFlight), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/receive",
-        Endpoint::Receive,
+        endpoint!(Receive, Consume, messages::receive, Throttles),
         "Leases messages, and waits for them if asked to. If the client leaves, nothing is leased.",
         &[ok("Messages, or why there is none.", json(schema!(ReceivedResponse<'static>)))],
     )
@@ -246,7 +245,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/stream",
-        Endpoint::Stream,
+        endpoint!(Stream, Consume, stream::open, Throttles),
         "Delivers messages as they come, over one open response. Settled deliveries give their \
          credit back.",
         &[ok(
@@ -259,39 +258,39 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/stream/end",
-        Endpoint::EndStream,
+        endpoint!(EndStream, Consume, stream::end),
         "Ends a stream after the messages that are on their way.",
         &[ok("Whether there was such a stream.", json(schema!(wire::EndedResponse)))],
     )
     .body(&[json(schema!(wire::EndStreamRequest))]),
     settle(
         "/api/v1/queue/{queue}/ack",
-        Endpoint::Ack,
+        endpoint!(Ack, Consume, messages::ack),
         "Finishes deliveries: their messages are gone for good.",
     )
     .body(&[json(schema!(wire::SettleRequest))]),
     settle(
         "/api/v1/queue/{queue}/nack",
-        Endpoint::Nack,
+        endpoint!(Nack, Consume, messages::nack),
         "Gives messages back. They are delivered again, at once or after a delay, before newer \
          ones, or are dead after their last attempt.",
     )
     .body(&[json(schema!(NackRequest))]),
     settle(
         "/api/v1/queue/{queue}/reject",
-        Endpoint::Reject,
+        endpoint!(Reject, Consume, messages::reject),
         "Rejects messages. They are dead at once.",
     )
     .body(&[json(schema!(RejectRequest))]),
     settle(
         "/api/v1/queue/{queue}/extend",
-        Endpoint::Extend,
+        endpoint!(Extend, Consume, messages::extend),
         "Extends leases, counted from now, and reports progress.",
     )
     .body(&[json(schema!(ExtendRequest))]),
     get(
         "/api/v1/queue/{queue}/dead",
-        Endpoint::Dead,
+        endpoint!(Dead, ListDead, dead::list, Page),
         "Lists dead messages by id: why and when each died.",
         &[ok("Dead messages.", json(schema!(DeadResponse)))],
     )
@@ -306,14 +305,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     ]),
     get(
         "/api/v1/queue/{queue}/dead/messages",
-        Endpoint::PeekDead,
+        endpoint!(PeekDead, Consume, dead::peek, Page),
         "Shows dead messages by id, with their payloads.",
         &[ok("Messages.", json(schema!(DeadMessagesResponse<'static>)))],
     )
     .query(&[AFTER_MESSAGE, number("max", "The most entries, 1 to 32; 1 by default.")]),
     post(
         "/api/v1/queue/{queue}/redrive",
-        Endpoint::Redrive,
+        endpoint!(Redrive, ManageQueue, dead::redrive),
         "Makes dead messages ready again, in the order of their ids and before newer ones. Their \
          attempts start anew. Moves dead letters back to the queue in which they died, or all of \
          them to the queue `to`.",
@@ -326,7 +325,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/purge",
-        Endpoint::Purge,
+        endpoint!(Purge, ManageQueue, queue::purge),
         "Deletes ready and delayed messages, and dead ones if asked, or only the dead ones. \
          Messages in flight stay.",
         &[ok("How many messages were purged, and how many stay in flight.", json(schema!(Purged)))],
@@ -335,7 +334,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/reconcile",
-        Endpoint::Reconcile,
+        endpoint!(Reconcile, ManageQueue, queue::reconcile),
         "Delivers the missing messages of a queue again, or releases them. It does nothing if none is missing.",
         &[ok("The queue's balance now.", json(schema!(Balance)))],
     )
@@ -360,35 +359,35 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     amqp::REMOVE,
     post(
         "/api/v1/queue/{queue}/pause",
-        Endpoint::Pause,
+        endpoint!(Pause, ManageQueue, queue::pause),
         "Stops delivery. Publishes and acknowledgements go on. A pause survives a restart.",
         PAUSED,
     )
     .errors(&[Code::Fault(FaultKind::Unknown)]),
-    post("/api/v1/queue/{queue}/resume", Endpoint::Resume, "Starts delivery again.", PAUSED)
+    post("/api/v1/queue/{queue}/resume", endpoint!(Resume, ManageQueue, queue::resume), "Starts delivery again.", PAUSED)
         .errors(&[Code::Fault(FaultKind::Unknown)]),
     get(
         "/api/v1/queue/{queue}/explain",
-        Endpoint::Explain,
+        endpoint!(Explain, ShowQueues, queue::explain),
         "Says why publishers and receivers of a queue wait, and when that may end.",
         &[ok("Reasons.", json(schema!(ExplainedResponse)))],
     ),
     get(
         "/api/v1/queue/{queue}/consumers",
-        Endpoint::Consumers,
+        endpoint!(Consumers, Monitor, queue::consumers),
         "Shows the consumers that received lately, at most 1,000.",
         &[ok("Consumers.", json(schema!(ConsumersResponse)))],
     ),
     get(
         "/api/v1/queue/{queue}/history",
-        Endpoint::QueueHistory,
+        endpoint!(QueueHistory, ShowQueues, survey::history),
         "Shows a queue's figures, and its rates and backlog over the last ten minutes or the last day.",
         &[ok("Columns, the oldest point first.", json(schema!(wire::QueueHistoryResponse)))],
     )
     .query(HISTORY),
     get(
         "/api/v1/queue/{queue}/messages/{id}/result",
-        Endpoint::Outcome,
+        endpoint!(Outcome, Outcome, outcome::show),
         "Says what became of a message, with the result of its ack. Waits for its end if asked to.",
         &[
             ok("The message has finished.", json(schema!(wire::OutcomeResponse))),
@@ -404,7 +403,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     )]),
     get(
         "/api/v1/finished",
-        Endpoint::Finished,
+        endpoint!(Finished, Monitor, outcome::list),
         "Lists the last 10,000 messages that finished since the start, the newest first.",
         &[ok("Messages.", json(schema!(wire::FinishedResponse)))],
     )
@@ -418,7 +417,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     super::jobs::WORKERS,
     get(
         "/api/v1/events",
-        Endpoint::Events,
+        endpoint!(Events, Monitor, events::stream),
         "Sends events as they happen, as server-sent events.",
         &[ok(
             "A `data` line of JSON for each event.",
@@ -429,7 +428,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unavailable)]),
     get(
         "/ws/events",
-        Endpoint::EventSocket,
+        endpoint!(EventSocket, Monitor, events::socket, Socket),
         "Sends events as they happen, over a WebSocket.",
         &[Success { status: 101, ..ok("A text message of JSON for each event.", TEXT) }],
     )
@@ -437,22 +436,22 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unavailable)]),
     get(
         "/api/v1/history",
-        Endpoint::History,
+        endpoint!(History, ShowNode, node::history),
         "Shows the broker's rates and free space over the last ten minutes or the last day.",
         &[ok("Columns, the oldest point first.", json(schema!(HistoryResponse)))],
     )
     .query(HISTORY),
     get(
         "/api/v1/node",
-        Endpoint::Node,
+        endpoint!(Node, ShowNode, node::show),
         "Shows the broker: levels, space and memory of each data directory, and what it did \
          since its start.",
         &[ok("The node.", json(schema!(NodeResponse)))],
     ),
     CLUSTER,
-    change_node("/api/v1/cluster/drain", Endpoint::Drain, DRAIN),
-    change_node("/api/v1/cluster/activate", Endpoint::Activate, "Ends the draining of a node."),
-    change_node("/api/v1/cluster/leave", Endpoint::Leave, LEAVE),
+    change_node("/api/v1/cluster/drain", endpoint!(Drain, Administer, cluster::drain), DRAIN),
+    change_node("/api/v1/cluster/activate", endpoint!(Activate, Administer, cluster::activate), "Ends the draining of a node."),
+    change_node("/api/v1/cluster/leave", endpoint!(Leave, Administer, cluster::leave), LEAVE),
     MOVE_COPY,
     backup::BACKUP,
     backup::CHECK,
@@ -461,14 +460,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     backup::ABORT,
     get(
         "/api/v1/limits",
-        Endpoint::Limits,
+        endpoint!(Limits, ShowNode, node::limits),
         "Shows the current limits.",
         &[Success { headers: &[LIMITS_ETAG], ..ok("All limits.", json(schema!(limits))) }],
     ),
     route(
         RouteMethod::Patch,
         "/api/v1/limits",
-        Endpoint::SetLimits,
+        endpoint!(SetLimits, Administer, node::set_limits, Settings),
         "Changes limits of all data directories at once, until the next start: a JSON merge \
          patch (RFC 7396), in which null is the default. `memory.limit` cannot be changed. In a \
          cluster the change holds on all nodes, until each has been restarted.",
@@ -480,11 +479,11 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .query(KEEP)
     .body(&[json(schema!(limits))])
     .errors(&[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)]),
-    get("/api/v1/rates", Endpoint::Rates, "Shows the tiers, quotas and the node's rate.", RATES),
+    get("/api/v1/rates", endpoint!(Rates, ShowNode, rates::show), "Shows the tiers, quotas and the node's rate.", RATES),
     route(
         RouteMethod::Patch,
         "/api/v1/rates",
-        Endpoint::SetRates,
+        endpoint!(SetRates, Administer, rates::change),
         "Changes rates at once, until the next start: a JSON merge patch (RFC 7396), in which \
          null is the default. In a cluster the change holds on all nodes, until each has been \
          restarted.",
@@ -497,7 +496,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     super::budgets::TENANTS,
     get(
         "/api/v1/attention",
-        Endpoint::Attention,
+        endpoint!(Attention, Monitor, node::attention),
         "Shows what an operator should know now: each disk, and the memory, at level soft or \
          above; queues that are full, or cannot be read or written; dead letters that cannot be \
          moved.",
@@ -505,7 +504,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     ),
     post(
         "/api/v1/queue/{queue}/throttles",
-        Endpoint::DeclareThrottles,
+        endpoint!(DeclareThrottles, Consume, throttle::declare, Throttles),
         "Replaces or renews a session's throttles, without receiving.",
         &[ok("All throttles of the queue.", json(schema!(wire::ActiveThrottlesResponse)))],
     )
@@ -513,27 +512,27 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::Unknown)]),
     get(
         "/api/v1/throttle",
-        Endpoint::Throttles,
+        endpoint!(Throttles, ShowThrottles, throttle::list),
         "Lists the declared throttles by name.",
         &[ok("Throttles.", json(schema!(wire::ThrottlesResponse)))],
     ),
     get(
         "/api/v1/throttle/{throttle}",
-        Endpoint::Throttle,
+        endpoint!(Throttle, ShowThrottles, throttle::show),
         "Shows a throttle, and the buckets at which the most messages wait.",
         &[ok("The throttle.", json(schema!(ThrottleView)))],
     )
     .query(&[number("top", "The most buckets, 0 to 100; 10 by default.")]),
     get(
         "/api/v1/throttle/{throttle}/bucket",
-        Endpoint::Bucket,
+        endpoint!(Bucket, ShowThrottles, throttle::bucket, Bucket),
         "Shows one bucket of a throttle.",
         BUCKET,
     )
     .query(&[field("key", "Once for each part of the key. Leave it out for the shared bucket.")]),
     post(
         "/api/v1/throttle/{throttle}/hold",
-        Endpoint::Hold,
+        endpoint!(Hold, HoldBucket, throttle::hold),
         "Closes a bucket for a while, or opens it.",
         BUCKET,
     )
@@ -541,7 +540,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .errors(&[Code::Fault(FaultKind::ThrottlesFull), Code::Fault(FaultKind::Unknown)]),
     get(
         "/api/v1/audit",
-        Endpoint::Audit,
+        endpoint!(Audit, Monitor, node::audit),
         "Shows what was done to queues, and changes of limits, the oldest first. The last 10,000 \
          entries are kept.",
         &[ok("Entries.", json(schema!(AuditResponse)))],
@@ -553,19 +552,19 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     ]),
     get(
         "/api/v1/settings",
-        Endpoint::Settings,
+        endpoint!(Settings, Administer, node::settings),
         "Shows each setting with its source.",
         &[ok("Settings.", json(schema!(wire::SettingsResponse)))],
     ),
     get(
         "/api/v1/tokens",
-        Endpoint::Tokens,
+        endpoint!(Tokens, Administer, access::list),
         "Lists the tokens without their texts, the oldest first.",
         &[ok("Tokens.", json(schema!(wire::TokensResponse)))],
     ),
     post(
         "/api/v1/tokens",
-        Endpoint::CreateToken,
+        endpoint!(CreateToken, Administer, access::create),
         "Creates a token. The first one needs the right `admin`; from then on requests need a \
          token.",
         &[Success {
@@ -578,7 +577,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     route(
         RouteMethod::Delete,
         "/api/v1/tokens/{token_id}",
-        Endpoint::RevokeToken,
+        endpoint!(RevokeToken, Administer, access::revoke),
         "Revokes a token. Its open receives, streams and sessions end.",
         &[ok("The token that is gone.", json(schema!(wire::TokenResponse)))],
     )
@@ -587,12 +586,12 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         Code::Fault(FaultKind::Unavailable),
         Code::Fault(FaultKind::Unknown),
     ]),
-    get("/api/v1/session", Endpoint::Session, "Shows what the caller may do.", SESSION),
-    post("/api/v1/session", Endpoint::LogIn, "Gives a cookie for a token.", SET_COOKIE),
+    get("/api/v1/session", endpoint!(Session, Identify, access::session), "Shows what the caller may do.", SESSION),
+    post("/api/v1/session", endpoint!(LogIn, Identify, access::log_in), "Gives a cookie for a token.", SET_COOKIE),
     route(
         RouteMethod::Delete,
         "/api/v1/session",
-        Endpoint::LogOut,
+        endpoint!(LogOut, Identify, access::log_out),
         "Ends the session.",
         SET_COOKIE,
     ),

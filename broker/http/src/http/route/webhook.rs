@@ -1,13 +1,13 @@
 //! The row of the table for webhooks.
 
 use super::parts::*;
-use super::{Content, Endpoint, Route};
+use super::{Content, Route};
 use crate::api::FaultKind;
 use crate::http::error::Code;
 
 pub(super) const TAKE: Route = post(
     "/api/v1/webhook/{queue}",
-    Endpoint::Webhook,
+    endpoint!(Webhook, Publish, webhook::refuse, Webhook),
     "Publishes a webhook that is signed as the queue's setting `webhook` says. It needs no token.",
     &[ok(
         "It is stored, now or before. Slack gets its challenge back, and otherwise no text.",

@@ -27,9 +27,7 @@ pub(super) use cluster::{MoveRequest, NodeRequest};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
 pub(super) use delivery::received;
 pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
-pub(super) use message::{
-    LineIn, MessageOut, MessagesResponse, PairsOut, headers_from_json, lines,
-};
+pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};
 pub(super) use rates::{BudgetResponse, TenantsResponse, rates};

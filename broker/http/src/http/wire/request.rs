@@ -81,7 +81,7 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) hold_ms: Option<u64>,
     /// What `hold_ms` closes; `key` by default.
     pub(in crate::http) hold: Option<HoldScope>,
-    /// With `hold_ms`: only these messages wait, and others pass them. Refused with 400 while a node before 0.3.0 leads the queue.
+    /// With `hold_ms`: only these messages wait, and others pass them.
     #[serde(default)]
     pub(in crate::http) alone: bool,
 }

@@ -4,8 +4,8 @@ use super::MessageOut;
 use super::survey::FiguresResponse;
 use crate::api::{
     ActiveThrottle, AttentionItem, Audited, Balance, Consumer, Counts, Declared, Deleted,
-    Explained, ExtraSettings, NoMessages, Published, QueueConfig, QueueSummary, QueueThrottles,
-    QueueTotals, QueueView, Settled, Waits,
+    Explained, NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals,
+    QueueView, Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 use crate::service::Concern;
@@ -30,14 +30,14 @@ pub(in crate::http) struct DeclaredResponse {
     result: &'static str,
     /// Changes with the settings; the same as `ETag`.
     pub(in crate::http) revision: u64,
-    settings: QueueConfig,
+    settings: QueueSettings,
     /// A sentence for each setting that others keep from working as it says. Left out if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
 impl DeclaredResponse {
-    pub(in crate::http) fn new(name: &str, settings: QueueConfig, declared: Declared) -> Self {
+    pub(in crate::http) fn new(name: &str, settings: QueueSettings, declared: Declared) -> Self {
         let (result, revision) = match declared {
             Declared::Created => ("created", 1),
             Declared::Same(revision) => ("same", revision),
@@ -171,7 +171,7 @@ pub struct QueuesResponse {
 pub struct QueueResponse {
     #[serde(flatten)]
     pub summary: SummaryResponse,
-    pub settings: QueueConfig,
+    pub settings: QueueSettings,
     /// Messages ready and in flight, which `max_queue_depth` bounds. Null while the queue has `trouble`.
     pub depth: Option<u64>,
     /// Bytes of the payloads and headers that it holds. Null while the queue has `trouble`.
@@ -202,7 +202,6 @@ pub struct QueueResponse {
 impl QueueResponse {
     pub(in crate::http) fn new(
         of: &QueueView,
-        extra: ExtraSettings,
         totals: QueueTotals,
         balance: Option<Balance>,
         paced: QueueThrottles,
@@ -215,7 +214,7 @@ impl QueueResponse {
         let known = |number| of.summary.trouble.is_none().then_some(number);
         Self {
             summary,
-            settings: QueueConfig::new(of.settings.clone(), extra),
+            settings: of.settings.clone(),
             depth: known(of.summary.counts.depth()),
             bytes: known(of.bytes),
             bytes_on_disk: of.bytes_on_disk,

@@ -76,7 +76,7 @@ pub struct QueueHistoryResponse {
     pub dead: Vec<f64>,
     /// Messages that were ready.
     pub ready: Vec<u64>,
-    /// When the history began, Unix milliseconds: with the queue, a restart or a failover. Null from a leader before 0.4.0.
+    /// When the history began, Unix milliseconds: with the queue, a restart or a failover.
     pub since_ms: Option<u64>,
 }
 

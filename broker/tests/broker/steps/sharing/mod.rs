@@ -4,6 +4,7 @@ mod leases;
 mod pace;
 
 use broker_tests::checks::sharing::{self as checks, Machine, SOON, drain, fill};
+use broker_tests::common;
 use broker_tests::common::{message, name, publish, receive};
 use futures_util::future::join;
 use plimsoll_broker::api::{Fault, NewMessage, Verb};
@@ -145,7 +146,7 @@ async fn q3_events_go_on_for_good_behind_messages_that_a_full_disk_cannot_move()
     // Three times what is kept back.
     for round in 0..3_600 {
         let held = vec![receive(&broker, &mail, 1, SOON).await.remove(0).receipt];
-        broker.settle_with_error(&mail, Verb::Reject, held, Some(&"x".repeat(256))).await.unwrap();
+        common::settle(&broker, &mail, Verb::Reject, held, Some(&"x".repeat(256))).await.unwrap();
         broker.redrive(&mail, None).await.unwrap();
         if round % 30 == 0 {
             machine.pass(&broker, 1).await;

@@ -1,12 +1,18 @@
 //! A worker was refused by its third party.
 
+use broker_tests::common;
 use broker_tests::scene::{Scene, WINDOW, each, overall, receipts, texts};
-use plimsoll_broker::api::{Delivered, HoldScope, NoMessages, Settled, Verb};
+use plimsoll_broker::api::{Delivered, HoldScope, NoMessages, Settle, Settled, Verb};
 use serde_json::json;
 use std::time::Duration;
 
 async fn hold(scene: &Scene, got: &[Delivered], scope: HoldScope, time: Duration) -> Settled {
-    scene.broker.nack_and_hold(&scene.queue, receipts(got), scope, time).await.unwrap()[0]
+    scene
+        .broker
+        .settle(&scene.queue, Settle::holding(receipts(got), Some(scope), time))
+        .await
+        .unwrap()
+        .results[0]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,7 +33,9 @@ async fn a_hold_closes_one_key_costs_no_attempt_and_survives_a_crash() {
         scene.pass(WINDOW).await;
         let again = scene.take(9).await;
         assert_eq!((texts(&again), again[0].attempts), ("a1 a2 a3".into(), 1));
-        let old = scene.broker.settle(&scene.queue, Verb::Ack, receipts(&first)).await.unwrap();
+        let old = common::settle(&scene.broker, &scene.queue, Verb::Ack, receipts(&first), None)
+            .await
+            .unwrap();
         assert_eq!(old, [Settled::Gone; 2]);
     }
 }

@@ -8,7 +8,7 @@ use plimsoll::clock::Clock as _;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll::{Level, Log, LogName, LogOptions, Node, Size};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ExtraOptions, ShardLog};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::BufReader;
@@ -44,9 +44,8 @@ pub(super) struct Run {
 
 async fn serve(fs: &SimFileSystem, mut options: BrokerOptions) -> Served {
     options.fs = Some(Arc::new(fs.process()));
-    let mut extra = ExtraOptions::default();
-    extra.retention = Some(RETENTION);
-    let broker = Broker::start_with(options, extra, None).await.unwrap();
+    options.retention = Some(RETENTION);
+    let broker = Broker::start(options).await.unwrap();
     Served::over(broker, tempfile::tempdir().unwrap(), |_| {})
 }
 

@@ -4,7 +4,7 @@
 //! partitions, so that the next change need not write them again. Until a move is complete, the main value hides what it has written.
 
 use super::value::Settings;
-use crate::api::{Fault, Feature};
+use crate::api::Fault;
 use crate::broker::settings::rates::{put_tenants, take_tenants};
 use plimsoll_cluster::meta::{self, Command, Meta, Role};
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,6 @@ pub(super) fn version(meta: &Meta) -> Version {
 /// The values at one moment. They are parsed later, as the meta group stands still while they are taken.
 pub(super) struct Unparsed {
     version: Version,
-    format: u32,
     main: bytes::Bytes,
     partitions: Vec<(u8, meta::Value)>,
 }
@@ -44,14 +43,14 @@ impl Unparsed {
             Some((name.strip_prefix(PREFIX)?.parse().ok()?, value.clone()))
         });
         let main = meta.values.get(MAIN).map(|of| of.bytes.clone()).unwrap_or_default();
-        Self { version: version(meta), format: meta.format, main, partitions: partitions.collect() }
+        Self { version: version(meta), main, partitions: partitions.collect() }
     }
 
     /// The same bytes as the main value and as a partition, for fuzzing.
     pub(super) fn any(bytes: &[u8]) -> Self {
         let main = bytes::Bytes::copy_from_slice(bytes);
         let partitions = vec![(0, meta::Value { revision: 1, bytes: main.clone() })];
-        Self { version: (Some(2), [1, 2].into()), format: 3, main, partitions }
+        Self { version: (Some(2), [1, 2].into()), main, partitions }
     }
 }
 
@@ -75,14 +74,13 @@ fn partition_of(tenant: &str) -> u8 {
 pub(super) struct Stored {
     pub(super) version: Version,
     pub(super) main: Settings,
-    format: u32,
     partitions: BTreeMap<u8, Arc<Partition>>,
 }
 
 impl Stored {
     /// Parses only the partitions that differ from its own.
     pub(super) fn updated(&self, new: Unparsed) -> Self {
-        let Unparsed { version, format, main, partitions } = new;
+        let Unparsed { version, main, partitions } = new;
         let parse = |(number, meta::Value { revision, bytes })| match self.partitions.get(&number) {
             Some(known) if known.revision == revision => (number, Arc::clone(known)),
             _ => {
@@ -91,7 +89,7 @@ impl Stored {
             }
         };
         let main = Settings::read(&main, version.0.unwrap_or(0), &version.1);
-        Self { version, main, format, partitions: partitions.into_iter().map(parse).collect() }
+        Self { version, main, partitions: partitions.into_iter().map(parse).collect() }
     }
 
     /// None also if its changes have ended.
@@ -157,17 +155,12 @@ impl Stored {
     /// Writes the main value, unless another node has done so meanwhile.
     pub(super) fn put(&self) -> Command {
         let mut main = self.main.clone();
-        if Feature::TenantPartitions.is_in(self.format) {
-            main.since.get_or_insert(0);
-        } else {
-            main.tenants.retain(|_, to| *to != TOMBSTONE);
-            put_tenants(&mut main.rates, std::mem::take(&mut main.tenants));
-        }
+        main.since.get_or_insert(0);
         let value = Some(json!(main).to_string().into());
         Command::Put { name: MAIN.to_owned(), expected: self.version.0, value }
     }
 
-    /// Only once `since` is stored: until then a node may write in format 2, without tombstones.
+    /// Only once `since` is stored. A value of format 2 lacks it.
     pub(super) fn is_move_due(&self) -> bool {
         self.main.since.is_some() && self.main.tenants.len() > RECENT_MAX
     }

@@ -25,8 +25,8 @@ pub(crate) struct HeldNack {
     /// What each message closes. One without buckets closes its queue.
     buckets: BTreeMap<Place, Vec<BucketId>>,
     time: Duration,
-    /// Only its messages wait, with this error. The flag says whether that is written.
-    postponed: Option<(String, bool)>,
+    /// Only its messages wait, with this error.
+    postponed: Option<String>,
     answer: ReplyTo<Vec<Settled>>,
 }
 
@@ -36,13 +36,15 @@ impl Deliveries {
         shard: &mut Shard<impl Sink>,
         queue: QueueId,
         receipts: &[String],
-        scope: HoldScope,
-        time: Duration,
+        crate::api::Hold { scope, time }: crate::api::Hold,
+        error: String,
         answer: ReplyTo<Vec<Settled>>,
     ) -> FollowUp {
         let ids =
             receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
-        let mut nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: None, answer };
+        let postponed = scope.is_none().then_some(error);
+        let mut nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed, answer };
+        let Some(scope) = scope else { return self.finish_nack(shard, queue, nack) };
         self.pace(shard, queue);
         let rules =
             self.pacing(queue).filter(|_| scope == HoldScope::Key).map(|of| Arc::clone(&of.rules));
@@ -61,20 +63,6 @@ impl Deliveries {
             Read::Hold(nack)
         });
         FollowUp::Nothing
-    }
-
-    pub(crate) fn postpone(
-        &mut self,
-        shard: &mut Shard<impl Sink>,
-        queue: QueueId,
-        receipts: &[String],
-        (how, time): ((String, bool), Duration),
-        answer: ReplyTo<Vec<Settled>>,
-    ) -> FollowUp {
-        let ids =
-            receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
-        let nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: Some(how), answer };
-        self.finish_nack(shard, queue, nack)
     }
 
     pub(super) fn finish_nack(
@@ -117,16 +105,11 @@ impl Deliveries {
         end_cancelled(shard, queue, &mut items);
         if !items.is_empty() {
             shard.count(queue, |totals| totals.nacked += items.len() as u64);
-            if let Some((error, is_stored)) = postponed {
+            if let Some(error) = postponed {
                 let Hold { at, for_ms } = hold_for(shard, time);
                 let error = (!error.is_empty()).then(|| error.into());
                 let items = items.iter().map(|id| (*id, for_ms)).collect();
-                let delay = Event::Returned { queue, at, error, items };
-                match is_stored {
-                    true => shard.event(delay, None),
-                    // An earlier version would count the attempt. Without this event, a failover only ends the delay early.
-                    false => shard.state.apply(&delay, &at.into()),
-                }
+                shard.event(Event::Returned { queue, at, error, items }, None);
             }
             throttle_event(shard, queue, ThrottleEvent::Excused(items));
         }

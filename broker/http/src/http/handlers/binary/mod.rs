@@ -21,8 +21,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
-use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method, Request, Uri};
+use http::{HeaderMap, HeaderName, Method};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::upgrade::downcast;
@@ -38,7 +37,7 @@ const PROTOCOL: &str = "plimsoll";
 /// The header that says how many requests with a number can run at once.
 const NUMBERED: HeaderName = HeaderName::from_static("plimsoll-numbered-requests");
 
-pub(super) fn open(call: &Call<'_>) -> Given {
+pub(in crate::http) async fn open(call: &Call<'_>) -> Given {
     let to = call.parts.headers.get(UPGRADE);
     let is_asked_for = call.parts.method == Method::GET
         && to.is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(PROTOCOL.as_bytes()));
@@ -55,19 +54,12 @@ pub(super) fn open(call: &Call<'_>) -> Given {
         let Ok(Ok(upgraded)) = timeout(front.common.timers.linger, upgrade).await else { return };
         let Ok(parts) = downcast::<TokioIo<Coalescing>>(upgraded) else { return };
         let wire = Wire { io: parts.io.inner().take(), read: parts.read_buf[..].into() };
-        let routes = ["/api/v1/messages", "/api/v1/ack"].map(Uri::from_static).map(post);
-        Session { front, peer, way, caller, id, headers, routes }.run(wire).await;
+        Session { front, peer, way, caller, id, headers }.run(wire).await;
     });
     let mut answer = Answer::text(101, "").with(CONNECTION, "Upgrade").with(UPGRADE, PROTOCOL);
     answer.headers.remove(CONTENT_TYPE);
     answer.headers.insert(NUMBERED, numbered::RUNNING_MAX.into());
     Ok(answer)
-}
-
-fn post(path: Uri) -> Parts {
-    let (mut parts, ()) = Request::new(()).into_parts();
-    (parts.method, parts.uri) = (Method::POST, path);
-    parts
 }
 
 fn check_len(len: usize) -> Result<(), Problem> {
@@ -92,8 +84,6 @@ struct Session {
     /// The id and the headers of the request that has opened it.
     id: String,
     headers: HeaderMap,
-    /// The HTTP requests that a publish and an ack stand for.
-    routes: [Parts; 2],
 }
 
 impl Session {
@@ -149,9 +139,8 @@ impl Session {
         sent.err().unwrap_or_else(|| io::Error::other(problem.message.to_string()))
     }
 
-    fn asker(&self, kind: u16) -> Asker<'_> {
-        let parts = &self.routes[usize::from(kind == ACK)];
-        Asker { front: &self.front, caller: &self.caller, parts, id: &self.id }
+    fn asker(&self) -> Asker<'_> {
+        Asker { front: &self.front, caller: &self.caller, id: &self.id }
     }
 
     async fn answer(
@@ -170,7 +159,7 @@ impl Session {
         if kind == ACK {
             caller.check_serving(Operation::Consume).await?;
             let acks = request::read(&self.read(wire, Takes::Json, len).await?.0)?;
-            return gathered::ack_in(self.asker(ACK), acks).await;
+            return gathered::ack_in(self.asker(), acks).await;
         }
         let bill = Arc::new(caller.bill());
         let published = async {
@@ -179,7 +168,7 @@ impl Session {
             let body = Body { len: Some(len as u64), message: None, may_wait: true };
             let admitted = caller.admit(&bill, None, body).await?;
             let read = publish::admitted(admitted, self.read(wire, Takes::Lines, len).await)?;
-            gathered::publish_to(self.asker(PUBLISH), &bill, Encoding::Frames, read).await
+            gathered::publish_to(self.asker(), &bill, Encoding::Frames, read).await
         };
         let published: Result<Lines, Problem> = published.await;
         let hint = match &published {

@@ -163,7 +163,7 @@ impl Session {
         let acked = async {
             self.caller.check_serving(Operation::Consume).await?;
             let acks = request::read(&{ body })?;
-            gathered::ack_in(self.asker(ACK), acks).await
+            gathered::ack_in(self.asker(), acks).await
         };
         (number, acked.await)
     }
@@ -184,7 +184,7 @@ impl Session {
         self.parts_of(finished(answer, &id, false, &self.peer, running)).await
     }
 
-    /// As the HTTP request that it stands for. So all its checks apply, and an older node can be the leader.
+    /// As the HTTP request that it stands for. So all its checks apply.
     async fn open_stream(&self, body: Bytes, id: &str) -> super::Given {
         let mut fields: Map<String, Value> = request::read(&{ body })?;
         let Some(Value::String(queue)) = fields.remove("queue") else {
@@ -195,7 +195,9 @@ impl Session {
             "/api/v1/queue/{}/stream",
             utf8_percent_encode(queue.as_str(), NON_ALPHANUMERIC)
         );
-        let mut parts = super::post(path.parse().map_err(|_| Problem::invalid("no such queue"))?);
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        parts.method = http::Method::POST;
+        parts.uri = path.parse().map_err(|_| Problem::invalid("no such queue"))?;
         parts.headers = self.headers.clone();
         for name in [CONNECTION.as_str(), UPGRADE.as_str(), "intended-path"] {
             parts.headers.remove(name);

@@ -35,9 +35,8 @@ fn write(
     Ok(bytes)
 }
 
-fn cluster(format: u32) -> (Meta, Stored) {
-    let mut meta = Meta::default();
-    meta.format = format;
+fn cluster() -> (Meta, Stored) {
+    let meta = Meta::default();
     let stored = read(&meta, &Stored::default());
     (meta, stored)
 }
@@ -48,7 +47,7 @@ fn tenants(numbers: std::ops::Range<usize>, to: &Value) -> Map<String, Value> {
 
 #[test]
 fn no_change_writes_all_tenants() {
-    let (mut meta, mut stored) = cluster(3);
+    let (mut meta, mut stored) = cluster();
     let all = write(&mut meta, &mut stored, tenants(0..9_000, &json!("a"))).unwrap() / 2;
     let one = |nth| write(&mut meta, &mut stored, tenants(nth..nth + 1, &json!("b"))).unwrap();
     let bytes = Vec::from_iter((0..100).map(one));
@@ -56,20 +55,20 @@ fn no_change_writes_all_tenants() {
 }
 
 #[test]
-fn format_2_has_all_tenants_in_one_patch() {
-    let (mut meta, mut stored) = cluster(2);
-    write(&mut meta, &mut stored, tenants(0..100, &json!("a"))).unwrap();
-    stored.set_rates(Some(&[&format!("{:064}", 0)]), Map::new()).unwrap();
-    meta.apply(stored.put()).unwrap();
+fn the_tenants_of_format_2_are_read_and_kept() {
+    let (mut meta, stored) = cluster();
     let rates = json!({ "tenants": tenants(1..100, &json!("a")) });
-    let value: Value = serde_json::from_slice(&meta.values[MAIN].bytes).unwrap();
-    assert_eq!(value, json!({ "limits": {}, "rates": rates, "holders": [1], "configured": {} }));
-    assert_eq!(meta.values.len(), 1);
+    let value = json!({ "limits": {}, "rates": rates, "holders": [1], "configured": {} });
+    let value = Some(value.to_string().into());
+    meta.apply(Command::Put { name: MAIN.to_owned(), expected: None, value }).unwrap();
+    let mut stored = read(&meta, &stored);
+    write(&mut meta, &mut stored, tenants(0..1, &json!("a"))).unwrap();
+    assert_eq!(take_tenants(&mut stored.rates(None)), tenants(0..100, &json!("a")));
 }
 
 #[test]
 fn at_the_limit_only_new_tenants_are_refused() {
-    let (mut meta, mut stored) = cluster(3);
+    let (mut meta, mut stored) = cluster();
     let mut remove = |numbers| write(&mut meta, &mut stored, tenants(numbers, &Value::Null));
     (0..5).for_each(|nth| _ = remove(nth * 12_000..(nth + 1) * 12_000).unwrap());
     assert!(remove(60_000..60_001).unwrap_err().to_string().contains("4 MiB"));
@@ -85,11 +84,10 @@ fn racing_changes_and_broken_moves_leave_exactly_what_was_confirmed() {
     let mut moves = 0;
     for seed in 0..12 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut meta, mut known) = cluster(2);
+        let (mut meta, mut known) = cluster();
         let (mut confirmed, mut followed) = (Map::new(), Map::new());
         let mut plans = Vec::new();
         for step in 0..250 {
-            meta.format = if step < 15 { 2 } else { 3 };
             let (mut stored, mut after) = (known.clone(), confirmed.clone());
             let (first, to) = (rng.usize(..20), rng.choice([json!(step), Value::Null]).unwrap());
             let some = tenants(first..first + rng.usize(1..40), &to);

@@ -1,0 +1,235 @@
+//! The operations that are [tasks](Task). Each says here which queue it works on, what it may take of the reserve, and what it does.
+
+use super::command::{Command, Credit, Expected, Leased, ReplyTo, Report, Task};
+use super::deliver::{self, FollowUp};
+use super::{Owner, observe, publish, reclaim};
+use crate::api::{
+    Balance, Consumer, Explained, Hold, Ignored, Paused, QueueId, QueueView, Reconcile, Running,
+    Seq, Settled, StoredMessage, Worker,
+};
+use crate::dedup::Publisher;
+use crate::name::ConsumerName;
+use crate::reserve::Class;
+use plimsoll::Offset;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// `queue` is None if it only looks at what the owner knows: that works for a queue that is not served, too.
+fn task_of_class<T: Send + 'static>(
+    class: Class,
+    queue: Option<QueueId>,
+    answer: ReplyTo<T>,
+    work: impl FnOnce(&mut Owner, ReplyTo<T>) + Send + Sync + 'static,
+) -> Command {
+    Command::Task(Task {
+        queue,
+        class,
+        run: Box::new(|owner| match owner {
+            Ok(owner) => work(owner.downcast_mut().expect("only an owner runs tasks"), answer),
+            Err(fault) => drop(answer.send(Err(fault.clone()))),
+        }),
+    })
+}
+
+/// One that frees space, or writes nothing.
+fn task<T: Send + 'static>(
+    queue: Option<QueueId>,
+    answer: ReplyTo<T>,
+    work: impl FnOnce(&mut Owner, ReplyTo<T>) + Send + Sync + 'static,
+) -> Command {
+    task_of_class(Class::FreesSpace, queue, answer, work)
+}
+
+/// One that takes deliveries back, and is answered when that is durable.
+fn undoing(
+    queue: QueueId,
+    answer: ReplyTo<()>,
+    undo: impl FnOnce(&mut Owner) -> FollowUp + Send + Sync + 'static,
+) -> Command {
+    task(Some(queue), answer, |owner, answer| {
+        let next = undo(owner);
+        owner.shard.answer_when_durable(answer, Ok(()));
+        owner.publishes.follow_up(&mut owner.shard, &mut owner.deliveries, next);
+    })
+}
+
+impl Command {
+    /// For each idempotency key, whether a publish with it would store nothing new.
+    pub(crate) fn knows_keys(
+        queue: QueueId,
+        publisher: Publisher,
+        keys: Vec<Option<String>>,
+        answer: ReplyTo<Vec<bool>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, .. }, answer| {
+            drop(answer.send(Ok(publish::knows_keys(shard, queue, publisher, &keys))));
+        })
+    }
+
+    /// If the queue is empty, it takes no message for as long as the sender keeps the other end of `closing`.
+    pub(crate) fn close_if_empty(
+        queue: QueueId,
+        ignored: Ignored,
+        closing: Weak<()>,
+        answer: ReplyTo<()>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, publishes, .. }, answer| {
+            drop(answer.send(publishes.close_if_empty(shard, queue, ignored, closing)));
+        })
+    }
+
+    /// A nack with a hold.
+    pub(crate) fn hold(
+        queue: QueueId,
+        receipts: Vec<String>,
+        hold: Hold,
+        error: String,
+        answer: ReplyTo<Vec<Settled>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, publishes, deliveries, .. }, answer| {
+            let next = deliveries.nack_and_hold(shard, queue, &receipts, hold, error, answer);
+            publishes.follow_up(shard, deliveries, next);
+        })
+    }
+
+    pub(crate) fn note_hold(
+        queue: QueueId,
+        error: String,
+        time: Duration,
+        answer: ReplyTo<()>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, deliveries, .. }, answer| {
+            deliveries.note_hold(shard, queue, error, time);
+            drop(answer.send(Ok(())));
+        })
+    }
+
+    /// Also says which deliveries are cancelled.
+    pub(crate) fn progress(
+        queue: QueueId,
+        reports: Vec<Report>,
+        answer: ReplyTo<Vec<(Settled, bool)>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, .. }, answer| {
+            let results = deliver::note_progress(shard, queue, reports);
+            shard.answer_when_durable(answer, results.ok_or_else(|| shard.no_queue(queue)));
+        })
+    }
+
+    pub(crate) fn running(
+        queue: QueueId,
+        messages: Vec<Seq>,
+        answer: ReplyTo<Vec<Running>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, .. }, answer| {
+            drop(answer.send(deliver::show_running(shard, queue, &messages)));
+        })
+    }
+
+    /// So many messages, and at most so many bytes of each large payload.
+    pub(crate) fn peek(
+        queue: QueueId,
+        max: (usize, Option<usize>),
+        answer: ReplyTo<Vec<StoredMessage>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, deliveries, .. }, answer| {
+            observe::peek(shard, deliveries, queue, max, answer);
+        })
+    }
+
+    pub(crate) fn reconcile(queue: QueueId, action: Reconcile, answer: ReplyTo<Balance>) -> Self {
+        task(Some(queue), answer, move |Owner { shard, deliveries, .. }, answer| {
+            reclaim::reconcile(shard, deliveries, queue, action, answer);
+        })
+    }
+
+    pub(crate) fn pause(queue: QueueId, is_paused: bool, answer: ReplyTo<Paused>) -> Self {
+        task_of_class(Class::Bookkeeping, Some(queue), answer, move |owner, answer| {
+            let next = deliver::pause(&mut owner.shard, queue, is_paused, answer);
+            owner.publishes.follow_up(&mut owner.shard, &mut owner.deliveries, next);
+        })
+    }
+
+    /// Answered when all that was done before is durable.
+    pub(crate) fn when_durable(queue: QueueId, answer: ReplyTo<()>) -> Self {
+        task(Some(queue), answer, |owner, answer| owner.shard.answer_when_durable(answer, Ok(())))
+    }
+
+    /// Undoes the deliveries of a stream with these numbers.
+    pub(crate) fn take_back(
+        queue: QueueId,
+        credit: Arc<Credit>,
+        numbers: Range<u64>,
+        answer: ReplyTo<()>,
+    ) -> Self {
+        undoing(queue, answer, move |Owner { shard, deliveries, .. }| {
+            deliveries.take_back(shard, queue, &credit, &numbers)
+        })
+    }
+
+    /// Deliveries that another node, or an earlier leader, has not passed on.
+    pub(crate) fn undo(leased: Leased, answer: ReplyTo<()>) -> Self {
+        undoing(leased.queue, answer, |Owner { shard, deliveries, .. }| {
+            deliveries.undo(shard, leased)
+        })
+    }
+
+    /// A consumer's deliveries, except those with these receipts.
+    pub(crate) fn undo_others(
+        queue: QueueId,
+        consumer: ConsumerName,
+        receipts: Vec<String>,
+        answer: ReplyTo<()>,
+    ) -> Self {
+        undoing(queue, answer, move |Owner { shard, deliveries, .. }| {
+            deliveries.undo_others(shard, queue, &consumer, &receipts)
+        })
+    }
+
+    pub(crate) fn show(queue: QueueId, answer: ReplyTo<(QueueView, Balance)>) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            observe::show(shard, deliveries, queue, answer);
+        })
+    }
+
+    pub(crate) fn explain(queue: QueueId, answer: ReplyTo<Explained>) -> Self {
+        task(None, answer, move |Owner { shard, publishes, deliveries, .. }, answer| {
+            observe::explain(shard, publishes, deliveries, queue, answer);
+        })
+    }
+
+    pub(crate) fn consumers(queue: QueueId, answer: ReplyTo<Vec<Consumer>>) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            deliveries.consumers(shard, queue, answer)
+        })
+    }
+
+    /// Of those of these queues that the shard has.
+    pub(crate) fn workers(queues: Arc<[QueueId]>, answer: ReplyTo<Vec<Worker>>) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            drop(answer.send(Ok(deliveries.workers(shard, &queues))));
+        })
+    }
+
+    pub(crate) fn survey(answer: ReplyTo<()>) -> Self {
+        task(None, answer, |Owner { shard, observer, publishes, deliveries, .. }, answer| {
+            observer.begin_survey(shard, publishes, deliveries, answer);
+        })
+    }
+
+    pub(crate) fn needed_bytes(answer: ReplyTo<u64>) -> Self {
+        task(None, answer, |Owner { shard, .. }, answer| {
+            // The state lacks the backlog of a queue whose logs are not open.
+            let is_known = shard.queues.values().all(|queue| queue.unreadable.is_none());
+            drop(answer.send(Ok(if is_known { shard.state.needed_bytes() } else { u64::MAX })));
+        })
+    }
+
+    /// The arrivals whose sender may have forgotten them, by number.
+    pub(crate) fn overdue(answer: ReplyTo<Vec<(Offset, Expected)>>) -> Self {
+        task(None, answer, |Owner { shard, dead_letters, .. }, answer| {
+            drop(answer.send(Ok(dead_letters.overdue_arrivals(shard))));
+        })
+    }
+}
