@@ -77,6 +77,10 @@ impl Class {
     const fn of_admin(change: &AdminChange) -> Self {
         use routing::Change::{Bind, DeleteExchange, DeleteQueue, Exchange, Queue, Unbind};
         match change {
+            // It has never been valid, and is a part of a revocation.
+            AdminChange::Token(token) if matches!(token.grant.expires_ms, Some(end) if end <= token.created_ms) => {
+                Self::FreesSpace
+            }
             AdminChange::Revoke(_)
             | AdminChange::Routing(DeleteExchange(_) | DeleteQueue(..) | Unbind(_)) => {
                 Self::FreesSpace

@@ -316,3 +316,24 @@ async fn expired_tokens_make_room_for_new_ones() {
     assert_eq!(tokens.iter().filter(|token| token.grant == lasting()).count(), 10_000);
     assert_eq!(tokens.len(), 10_000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_stays_shared_when_the_last_token_of_a_tenant_is_revoked() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let admin = served.admin().await;
+    let grant = |tenant| json!({ "rights": ["publish", "declare"], "tenant": tenant });
+    let (acme, id) = served.token(&admin, grant("acme")).await;
+    let (other, _) = served.token(&admin, grant("other")).await;
+    assert_eq!(served.ask_as(&acme, "POST /queue/jobs/messages", "x").await.status, 201);
+    assert_eq!(served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.status, 200);
+    let served = served.again(|_| ()).await;
+    assert_eq!(served.ask_as(&acme, "POST /queue/jobs/messages", "x").await.status, 401);
+    assert_eq!(served.ask_as(&other, "POST /queue/jobs/purge", "").await.status, 403);
+
+    // An operator can end that.
+    let tokens = served.broker.tokens();
+    let left = tokens.iter().find(|token| token.grant.tenant.as_deref() == Some("acme")).unwrap();
+    served.ask_as(&admin, &format!("DELETE /tokens/{}", left.sha256.id()), "").await;
+    assert_eq!(served.ask_as(&other, "POST /queue/jobs/purge", "").await.status, 200);
+}

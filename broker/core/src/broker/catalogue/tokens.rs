@@ -12,6 +12,8 @@ use std::sync::Arc;
 const TOKENS_MAX: usize = 10_000;
 /// People and scanners for secrets know a token by it.
 const PREFIX: &str = "plim_";
+/// The name of the expired token that a tenant's last one leaves behind. It keeps other tenants from that tenant's messages.
+const LEFT_BEHIND: &str = "revoked; its queues stay shared";
 
 pub(super) fn keyring(admin: &Admin, tenancy: &Arc<Tenancy>, time: &Time) -> Arc<Keyring> {
     let mut keyring = Keyring::new(time.clone());
@@ -21,6 +23,16 @@ pub(super) fn keyring(admin: &Admin, tenancy: &Arc<Tenancy>, time: &Time) -> Arc
         keyring.require_tokens();
     }
     Arc::new(keyring)
+}
+
+/// Whether only this token tells that queues may have messages of its tenant. Tokens of two other tenants keep those queues shared too.
+fn marks_queues(catalogue: &Catalogue, token: &Token) -> bool {
+    let Grant { tenant: Some(tenant), prefix, .. } = &token.grant else { return false };
+    let all = catalogue.admin().tokens.values();
+    let others = all.filter(|other| other.sha256 != token.sha256 && other.grant.covers(prefix));
+    let mut tenants = others.filter_map(|other| other.grant.tenant.as_ref());
+    catalogue.with_prefix(prefix).next().is_some()
+        && tenants.next().is_none_or(|first| first != tenant && tenants.all(|other| other == first))
 }
 
 fn no_room(tokens: usize) -> Fault {
@@ -58,8 +70,11 @@ impl Store {
         let tokens = &keeper.catalogue.admin().tokens;
         let (account, used) = (&self.registry.memory, self.keyring.memory());
         if tokens.len() >= TOKENS_MAX || used >= account.set_and_bound(Use::Tokens, used, 8) {
-            let ends = tokens.values().filter_map(|old| Some((old.grant.expires_ms?, old.sha256)));
-            let Some((_, expired)) = ends.min().filter(|(end, _)| *end <= created_ms) else {
+            let is_spare = |old: &&Token| !marks_queues(&keeper.catalogue, old);
+            let ends = tokens
+                .values()
+                .filter(|old| old.grant.expires_ms.is_some_and(|end| end <= created_ms));
+            let Some(expired) = ends.filter(is_spare).map(|old| old.sha256).next() else {
                 return Err(no_room(tokens.len()).into());
             };
             self.remove_token(&mut keeper, expired, "removed: it has expired").await?;
@@ -81,6 +96,19 @@ impl Store {
         let mut keeper = self.current().await?;
         let found = Digest::find(&keeper.catalogue.admin().tokens, &id);
         let Some(token) = found.cloned() else { return Ok(None) };
+        let now_ms = self.time.wall_ms();
+        if token.grant.name.as_deref() != Some(LEFT_BEHIND)
+            && marks_queues(&keeper.catalogue, &token)
+        {
+            // First, so that no crash leaves its messages open to other tenants.
+            let (name, expires_ms) =
+                (Some(LEFT_BEHIND.to_owned()), Some(now_ms.min(token.created_ms)));
+            let grant = Grant { name, tier: None, expires_ms, ..token.grant.clone() };
+            let entry =
+                Token { sha256: Secret::random(PREFIX)?.digest(), created_ms: now_ms, grant };
+            self.write(&mut keeper, &Record::Admin(AdminChange::Token(entry.clone()))).await?;
+            self.keyring.add(entry);
+        }
         self.remove_token(&mut keeper, token.sha256, "revoked").await?;
         Ok(Some(token))
     }
