@@ -197,3 +197,25 @@ async fn a_restore_goes_on_after_a_crash_at_any_write() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_id_from_before_a_restore_is_given_again() {
+    let (source, queues) =
+        (Broker::start(on_disk(&disk(0))).await.unwrap(), ["saved", "later"].map(name));
+    declare(&source, &queues[0]).await;
+    let saved = save(&serve(&source).1).await;
+    declare(&source, &queues[1]).await;
+    let mut ids = vec![publish(&source, &queues[1], "old").await];
+    for seed in [1, 2] {
+        let broker = Broker::start(on_disk(&disk(seed))).await.unwrap();
+        let (_served, caller) = serve(&broker);
+        restore(&caller, &saved).await.unwrap();
+        // Such ids begin at the time.
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        declare(&broker, &queues[1]).await;
+        for queue in &queues {
+            ids.push(publish(&broker, queue, "new").await);
+        }
+    }
+    assert_eq!(std::collections::BTreeSet::from_iter(&ids).len(), ids.len(), "{ids:?}");
+}

@@ -242,6 +242,10 @@ impl Catalogue {
                     states_max_dead: *states_max_dead,
                 };
                 self.set(meta)?;
+                if settings.restoring.is_some() {
+                    // The broker of the backup may have had queues of any name.
+                    self.deleted = Deleted(None);
+                }
                 self.newer.extend(newer.map(|newer| (*id, newer.clone())));
                 Ok(())
             }

@@ -248,7 +248,10 @@ fn finish(
     }
     batch.groups.iter().for_each(|change| shard.change_groups(queue, change));
     if let Some(saved) = &batch.queue {
-        let next = shard.next_seq(queue).max(Seq(saved.next_id.saturating_add(ID_GAP)));
+        // Also above the ids that an earlier restore of this backup has led to. No queue takes a million messages a second.
+        let least =
+            saved.next_id.saturating_add(ID_GAP).max(shard.time.wall_ms().saturating_mul(1_000));
+        let next = shard.next_seq(queue).max(Seq(least));
         shard.next_seq.insert(queue, next);
         events.push(Event::Paused { queue, paused: saved.paused });
         let for_ms = saved.held_until_ms.unwrap_or(0).saturating_sub(now.wall_ms);
