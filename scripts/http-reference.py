@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
 """Checks that the tables of docs/reference/http say what broker/http/openapi.json says. With --write it writes them.
 
-A page is prose, then the line MARK, then tables. A type is shown on the first page whose routes use it.
+A page is prose, then the line MARK, then tables. A type that only one route uses is shown with that route. Any other type is shown on
+the first page whose routes use it. Fields that several types share are described once.
 """
 
 import json
 import re
 import sys
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -40,8 +42,15 @@ PAGES = {
 # Types that belong on another page than the first that uses them.
 HOMES = {"Error": "errors", "Throttle": "throttles", "ActiveThrottle": "throttles", "KnownCounts": "queue-status"}
 HOMES |= {"QueueThrottle": "throttles", "HeaderFilter": "throttles", "Webhook": "webhooks", "WebhookSender": "webhooks"}
-# Types that include all fields of another type, which are then not repeated.
-BASES = ["Error", "Message", "QueueSummary", "Token", "Throttle", "Grant", "Budget"]
+# Types that other pages link to. They have a heading even if they are used only once.
+LINKED = {"Delivery", "Grant", "HoldScope", "ScheduleDefinition"}
+# Types that describe their fields for all other types with the same fields.
+BASES = ["Error", "Message", "QueueSummary", "Grant", "Token", "Throttle", "Budget", "Rate", "Limit", "Outcome"]
+BASES += ["Receive", "Settle", "Nack", "Published", "Jobs", "QueueTotals", "Line", "FailingWorker", "DeadMessage"]
+FILLERS = "a all an and in is it of or the their this"
+LIKE_PREVIOUS = "It responds like the previous route."
+# Parameters that README.md describes for all routes.
+COMMON = {("limit", "The most entries, 1 to 1000; 100 by default.")}
 
 
 def operations() -> Iterator[tuple[str, str, Json]]:
@@ -52,8 +61,26 @@ def operations() -> Iterator[tuple[str, str, Json]]:
             yield next(page for page, pattern in PAGES.items() if re.search(pattern, route)), route, operation
 
 
+def references(value: object) -> list[str]:
+    return re.findall(r'"#/components/schemas/(\w+)"', json.dumps(value))
+
+
+USES = Counter(references(API))
+
+
+def is_inline(name: str) -> bool:
+    """Whether the type may be shown where it is used, without a heading of its own."""
+    return USES[name] == 1 and name not in LINKED and name not in BASES
+
+
+def is_short_choice(name: str) -> bool:
+    """Whether the type is a few fixed values, which fit into the row of its only field."""
+    values = TYPES[name].get("oneOf", [])
+    return is_inline(name) and 0 < len(values) <= 5 and all("const" in value for value in values)
+
+
 def claim_types(value: object, page: str) -> None:
-    for name in re.findall(r'"#/components/schemas/(\w+)"', json.dumps(value)):
+    for name in references(value):
         if name not in HOMES:
             HOMES[name] = page
             claim_types(TYPES[name], page)
@@ -65,7 +92,8 @@ def link(name: str) -> str:
 
 def type_of(schema: Json) -> str:
     if "$ref" in schema:
-        return link(schema["$ref"].rpartition("/")[2])
+        name: str = schema["$ref"].rpartition("/")[2]
+        return "string" if is_short_choice(name) else link(name)
     if choices := schema.get("anyOf") or schema.get("oneOf"):
         return " or ".join(map(type_of, choices))
     kinds = schema.get("type", "any")
@@ -77,57 +105,115 @@ def type_of(schema: Json) -> str:
     return text
 
 
+def one_line(text: str) -> str:
+    return " ".join(text.split())
+
+
+def unless_known(text: str, context: str) -> str:
+    """The text, or nothing if it only repeats words of the context, as "All rates." does for the type `Rates`."""
+
+    def words(sentence: str) -> set[str]:
+        return {word.lower().removesuffix("s") for word in re.findall(r"[A-Z]?[a-z]+|[A-Z]+|\d+", sentence)}
+
+    return text if words(text) - words(context) - words(FILLERS) else ""
+
+
+def names(fields: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in fields)
+
+
 def table(head: list[str], rows: list[list[str]]) -> list[str]:
-    lines = ["| " + " | ".join(" ".join(cell.split()) for cell in row) + " |" for row in [head, *rows]]
+    lines = ["| " + " | ".join(map(one_line, row)) + " |" for row in [head, *rows]]
     return [lines[0], "|" + "---|" * len(head), *lines[1:], ""] if rows else []
 
 
-def body(message: Json) -> str:
-    """The types of a request or response. For one without a named type, its media type."""
-    found = [(type_of(content["schema"]), media) for media, content in message.get("content", {}).items()]
-    named = ["any bytes" if media == "*/*" else text for text, media in found if "[" in text or media == "*/*"]
-    return " or ".join(dict.fromkeys(" or ".join(named).split(" or "))) if named else f"`{found[0][1]}`"
+def meaning(field: Json, context: str) -> str:
+    """A field's description, with its values if they have no table, and with its default unless the description has it."""
+    text = unless_known(field.get("description", ""), context)
+    for name in filter(is_short_choice, references(field)):
+        text += "".join(f" `{value['const']}`: {value['description']}" for value in TYPES[name]["oneOf"])
+    if field.get("default") not in (None, "", [], {}) and "by default" not in text:
+        text += f" Default: `{json.dumps(field['default'])}`."
+    return text
 
 
-def show_route(route: str, operation: Json) -> list[str]:
-    rows = [
-        [f"{of['in']} `{of['name']}`", of["description"]]
-        for of in operation["parameters"]
-        if of["in"] != "path" and of["name"] != "If-Match"
-    ]
-    if "requestBody" in operation:
-        rows.append(["body", body(operation["requestBody"])])
-    for status, response in operation["responses"].items():
-        if int(status) < 400:
-            rows.append([f"response {status}", f"{body(response)}: {response['description']}"])
-    return [f"### `{route}`", "", operation["summary"], "", *table(["part", "meaning"], rows)]
-
-
-def show_fields(fields: Json) -> list[str]:
-    rows = []
+def field_rows(owner: str, fields: Json) -> list[list[str]]:
+    """Fields with the same type and meaning share a row."""
+    rows: dict[tuple[str, str], list[str]] = {}
     for name, field in fields.items():
-        default = "" if field.get("default") is None else f" Default: `{json.dumps(field['default'])}`."
-        rows.append([f"`{name}`", type_of(field), field.get("description", "") + default])
-    return table(["field", "type", "meaning"], rows)
+        kind = type_of(field)
+        rows.setdefault((kind.replace(" or null", "?"), meaning(field, f"{owner} {name} {kind}")), []).append(name)
+    return [[names(alike), *row] for row, alike in rows.items()]
 
 
-def show_type(name: str, schema: Json) -> list[str]:
-    lines = [f"### {name}", "", " ".join(schema["description"].split()), ""]
+def show_fields(name: str, intro: str, fields: Json) -> list[str]:
+    """The sentence `intro`, and the fields that no base describes."""
+
+    def shared_with(base: str) -> list[str]:
+        return [key for key, field in fields.items() if TYPES[base]["properties"].get(key) == field]
+
+    bases = BASES[: BASES.index(name)] if name in BASES else BASES
+    for base in sorted(bases, key=lambda base: -len(shared_with(base))):
+        shared = shared_with(base)
+        if len(shared) == len(TYPES[base]["properties"]):
+            intro += f" It has the fields of {link(base)}."
+        elif len(shared) > 1:
+            intro += f" It has {names(shared)} as in {link(base)}."
+        else:
+            continue
+        fields = {key: field for key, field in fields.items() if key not in shared}
+    rows = field_rows(name, fields)
+    if len(rows) == 1:
+        [[field, kind, text]] = rows
+        return [one_line(f"{intro} Field {field} ({kind}){': ' + text if text else '.'}"), ""]
+    return [*([one_line(intro), ""] if intro else []), *table(["field", "type", "meaning"], rows)]
+
+
+def show_type(name: str, intro: str) -> list[str]:
+    schema = TYPES[name]
+    lines = show_fields(name, intro, schema.get("properties", {}))
     values = [
-        [f"`{of['const']}`" if "const" in of else f'`{{"{of["required"][0]}": …}}`', of["description"]]
-        for of in schema.get("oneOf", [])
+        [f"`{value['const']}`" if "const" in value else f'`{{"{value["required"][0]}": …}}`', value["description"]]
+        for value in schema.get("oneOf", [])
     ]
     lines += table(["value", "meaning"], values)
-    for variant in [schema, *schema.get("anyOf", [])]:
-        fields = variant.get("properties", {})
-        if variant is not schema:
-            lines += [variant["description"], ""]
-        for base in BASES:
-            shared = TYPES[base]["properties"]
-            if base != name and shared.items() <= fields.items():
-                lines += [f"It has the fields of {link(base)}.", ""]
-                fields = {key: field for key, field in fields.items() if key not in shared}
-        lines += show_fields(fields)
+    for variant in schema.get("anyOf", []):
+        lines += show_fields(name, variant["description"], variant["properties"])
+    return lines
+
+
+def show_body(title: str, message: Json, summary: str, shown: set[str]) -> list[str]:
+    """A request or a response, without the descriptions that only repeat `summary`."""
+    content = message.get("content", {})
+    used = list(dict.fromkeys(re.findall(r"\[(\w+)\]", " ".join(type_of(media["schema"]) for media in content.values()))))
+    note = unless_known(message.get("description", ""), " ".join([summary, *used]))
+    if len(used) == 1 and is_inline(used[0]) and "*/*" not in content:
+        shown.add(used[0])
+        about = TYPES[used[0]]["description"]
+        return show_type(used[0], f"{title}: {unless_known(note, about)} {unless_known(about, summary)}")
+    kinds = (["any bytes"] if "*/*" in content else []) + [link(name) for name in used]
+    return [one_line(f"{title}: {' or '.join(kinds) or f'`{next(iter(content))}`'}. {note}"), ""]
+
+
+def show_request(route: str, operation: Json, shown: set[str]) -> list[str]:
+    parameters = [given for given in operation["parameters"] if given["in"] != "path" and given["name"] != "If-Match"]
+    common = [given for given in parameters if (given["name"], given["description"]) in COMMON]
+    summary = operation["summary"]
+    lines = [f"### `{route}`", "", summary + "".join(f" It takes `{given['name']}`." for given in common), ""]
+    for place in ["query", "header"]:
+        rows = [[f"`{given['name']}`", given["description"]] for given in parameters if given["in"] == place and given not in common]
+        lines += [f"{place.title()} {rows[0][0]}: {rows[0][1]}", ""] if len(rows) == 1 else table([place, "meaning"], rows)
+    if "requestBody" in operation:
+        lines += show_body("Body", operation["requestBody"], summary, shown)
+    return lines
+
+
+def show_responses(operation: Json, shown: set[str]) -> list[str]:
+    lines = []
+    successes = {status: response for status, response in operation["responses"].items() if int(status) < 400}
+    for status, response in successes.items():
+        # With several responses, the description tells them apart.
+        lines += show_body(f"Response {status}", response, operation["summary"] if len(successes) == 1 else "", shown)
     return lines
 
 
@@ -136,18 +222,22 @@ def generate() -> dict[str, list[str]]:
         claim_types([operation for on, _, operation in operations() if on == page], page)
     for name, page in list(HOMES.items()):
         claim_types(TYPES[name], page)
-    index = [[f"`{route}`", f"[{page}]({page}.md)"] for page in PAGES for on, route, _ in operations() if on == page]
-    codes = sorted([str(of["status"]), f"`{code}`", of["description"]] for code, of in API["x-codes"].items())
+    codes = sorted([str(error["status"]), f"`{code}`", error["description"]] for code, error in API["x-codes"].items())
     pages = {page: ["## Routes", ""] for page in PAGES}
-    pages["README"] = ["## Routes", "", *table(["route", "page"], index)]
     pages["errors"] = ["## Codes", "", *table(["status", "code", "meaning"], codes)]
-    for page, route, operation in operations():
-        pages[page] += show_route(route, operation)
-    for page in [*PAGES, "errors"]:
-        pages[page] += ["## Types", ""]
-        for name, schema in TYPES.items():
-            if HOMES.get(name) == page:
-                pages[page] += show_type(name, schema)
+    shown = set(filter(is_short_choice, TYPES))
+    for page in PAGES:
+        previous: list[str] = []
+        for route, operation in [(route, operation) for on, route, operation in operations() if on == page]:
+            responses = show_responses(operation, shown)
+            is_repeat = responses == previous and len("".join(responses)) > 2 * len(LIKE_PREVIOUS)
+            pages[page] += show_request(route, operation, shown) + ([LIKE_PREVIOUS, ""] if is_repeat else responses)
+            previous = responses
+    for page, lines in pages.items():
+        rest = [name for name in TYPES if HOMES.get(name) == page and name not in shown]
+        lines += ["## Types", ""] if rest else []
+        for name in rest:
+            lines += [f"### {name}", "", *show_type(name, unless_known(TYPES[name]["description"], name))]
     return pages
 
 
