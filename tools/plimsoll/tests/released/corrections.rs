@@ -1,7 +1,5 @@
 //! What a later version took away on purpose, and why: the one list of it. Adding needs no entry.
 //!
-//! `docs/reference/mixed-versions.md` lists the Rust types that grew before 24d5fc9. Their earlier shapes cannot be held too.
-//!
 //! # Input that was accepted and is refused now
 //!
 //! The stored interface does not show these, so they have no line in the lists below.
