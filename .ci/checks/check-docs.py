@@ -14,6 +14,8 @@ from pathlib import Path
 PAGE_MAX = 32_000
 OTHER_MAX = {"ARCHITECTURE.md": 12_000, "storage-format.md": 40_000, "broker/FORMAT.md": 40_000}
 README_LINKS_MAX = 10
+# All pages of docs/ outside docs/internals together.
+MANUAL_MAX = 550_000
 
 
 def prose(page: Path) -> str:
@@ -51,6 +53,9 @@ def main() -> int:
         listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"]
         names = subprocess.check_output(listing, cwd=root, text=True).splitlines()
     found = [f"{name} {problem}" for name in names for problem in problems(root, name)]
+    manual = [name for name in names if name.startswith("docs/") and not name.startswith("docs/internals/")]
+    if (size := sum((root / name).stat().st_size for name in manual)) > MANUAL_MAX:
+        found.append(f"the manual has {size} bytes, and may have {MANUAL_MAX}: give each fact one home, and do not compress sentences")
     print(*found, f"{len(names)} pages, {len(found)} problems", sep="\n")
     return 1 if found or not names else 0
 
