@@ -45,7 +45,7 @@ export interface ScheduleStatus {
 
 function path(queue: Operations, ...name: [string] | []): string {
   if (name.some((one) => !one || one === '.' || one === '..')) throw new TypeError('the name of a schedule must not be empty, "." or ".."')
-  return `/api/v1/queues/${[queue.name, 'schedules', ...name].map(encodeURIComponent).join('/')}`
+  return [queue.path, 'schedules', ...name.map(encodeURIComponent)].join('/')
 }
 
 function read({ message, last, ...rest }: Fields): ScheduleStatus {

@@ -59,7 +59,7 @@ def message_options(options: ScheduleOptions) -> PublishOptions:
 def _path(queue: Operations, name: str | None = None) -> str:
     if name in ("", ".", ".."):
         raise ValueError('the name of a schedule must not be empty, "." or ".."')
-    return f"/api/v1/queues/{quote(queue.name, safe='')}/schedules" + ("" if name is None else f"/{quote(name, safe='')}")
+    return f"{queue.path}/schedules" + ("" if name is None else f"/{quote(name, safe='')}")
 
 
 async def put(queue: Operations, name: str, line: Line, options: ScheduleOptions) -> dict[str, Any]:

@@ -58,7 +58,7 @@ class FakeBroker:
         return unix_ms
 
     async def _respond(self, method: str, target: str, content: bytes) -> tuple[int, Fields]:
-        path, _, query = target.removeprefix("/api/v1/queue/").removeprefix("/api/v1/queues/").partition("?")
+        path, _, query = target.removeprefix("/api/v1/queue/").partition("?")
         name, *below = path.split("/")
         lines = [json.loads(line) for line in content.splitlines()]
         body = {**{key: json.loads(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
