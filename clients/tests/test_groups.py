@@ -12,7 +12,6 @@ from testkit import NDJSON, Broker, until
 
 CHANGING = ["changing", *"abcdef", ["changing"]]
 FULL = 429, {}, b'{"code": "QUEUE_FULL", "message": "full", "retry_after_ms": 50}'
-UNKNOWN_FIELD = 400, {}, b'{"code": "INVALID_REQUEST", "message": "unknown field"}'
 
 
 @needs_own_process
@@ -46,7 +45,7 @@ class Application(Case):
         return self.ask("GET", f"/messages/{id}/result?wait_ms=25000")
 
     def ignore_receipts(self):
-        """As an older broker does, so that a job gets no room by its receipt."""
+        """As a proxy may do, so that a job gets no room by its receipt."""
         self.proxy().passed.remove("Job-Receipt")
 
     def texts(self, worker, count):
@@ -326,6 +325,9 @@ class Groups(Application):
     def test_an_ordered_queue_cannot_have_groups(self):
         self.broker.ask("PUT", "queue/ordered", ordering_key=["fairness_key"])
         self.assertEqual(self.broker.send("PATCH /api/v1/queue/ordered", {"groups": True}).status, 400)
+        self.queue = self.environment["QUEUE"] = "ordered"
+        self.assertIn("needs the setting groups", self.enqueue(["last", "a"])[0]["message"])
+        self.assertHas(self.ask("GET")["totals"], published=0)
 
     def test_a_group_that_a_redrive_would_double_is_refused(self):
         plain, letters = (f"{name}-{os.urandom(4).hex()}" for name in ("plain", "letters"))
@@ -364,11 +366,6 @@ class Groups(Application):
         self.enqueue(tree, tree, group="g")
         self.assertEqual(b"".join(relay.requests).count(b"plimsoll-member"), 1_001)
 
-    def test_nothing_is_stored_if_the_broker_has_no_groups(self):
-        self.proxy(**{quote(self.queue, safe=""): [None, UNKNOWN_FIELD]})
-        self.assertIn("may need an upgrade", self.enqueue(["last", "a"])[0]["message"])
-        self.assertHas(self.ask("GET")["totals"], published=0)
-
 
 class Running(Application):
     def setUp(self):
@@ -402,9 +399,9 @@ class Running(Application):
         self.assertRaises(ProcessLookupError, os.kill, pid, 0)
         self.assertHas(self.outcome(self.add_job("step", text="a")), how="acked")
 
-    def test_a_broker_that_refuses_progress_costs_no_lease(self):
-        proxy = self.proxy(extend=[UNKNOWN_FIELD])
+    def test_progress_that_is_too_large_for_a_proxy_costs_no_lease(self):
+        proxy = self.proxy(extend=[(413, {}, b"Request Entity Too Large")])
         id, worker = self.add_job("step", text="long"), self.worker()
-        until(lambda: proxy.seen.count("extend") > 1 and "may need an upgrade" in worker.log())
+        until(lambda: proxy.seen.count("extend") > 1 and "progress is not shown" in worker.log())
         self.assertHas(self.ask("GET", f"/messages/{id}/result"), state="in_flight", attempts=1, progress=None)
         self.assertNotIn("no longer extended", worker.log())

@@ -70,13 +70,6 @@ class Jobs(Case):
         self.assertEqual((worker.exit_code(), worker.log().count("has no job")), (0, 1))
         self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], id=unknown, attempts=1)
 
-    def test_a_job_with_an_unknown_name_fails_where_it_would_block_its_queue(self):
-        self.ask("PATCH", max_attempts=1)
-        self.proxy(nack=[(400, {}, b'{"code":"INVALID_REQUEST","message":"there is no field alone"}')])
-        self.add(job="new")
-        self.start("jobs")
-        self.until_queue("messages.dead", 1)
-
     @also_on_fake
     def test_a_debounced_job_runs_after_the_one_in_flight_and_replaces_its_retry(self):
         self.queue += " new"
@@ -183,8 +176,8 @@ class Jobs(Case):
         self.assertEqual(([(one["group"], one["count"]) for one in groups], ran), ([("not a job", 1)], [True, False]))
         self.until_queue("messages.ready", 1)
 
-    def test_a_broker_that_refuses_the_trace_gets_the_rejection_without_it(self):
-        self.proxy(reject=[(400, {}, b'{"code":"INVALID_REQUEST","message":"there is no field trace"}')])
+    def test_a_rejection_that_is_too_large_for_a_proxy_goes_without_its_trace(self):
+        self.proxy(reject=[(413, {}, b"Request Entity Too Large")])
         rejected = self.add("reject")
         self.start("work")
         self.until_queue("messages.dead", 1)

@@ -295,12 +295,8 @@ export class Consumer {
       if (result && (status === 400 || status === 413)) {
         return this.#settle(delivery, settlement.unfitResult ? { verb } : { verb, unfitResult: message })
       }
-      // An older broker can only hold the whole queue. An unknown job would block that queue, so it fails.
-      if (fields?.alone && status === 400) {
-        return this.#settle(delivery, { verb, fields: fields.error ? { error: fields.error } : { hold_ms: 1_000 } })
-      }
-      // An older broker refuses a trace.
-      if (fields?.trace && (status === 400 || status === 413)) {
+      // A proxy may limit the size of a request.
+      if (fields?.trace && status === 413) {
         return this.#settle(delivery, { verb, fields: { ...fields, trace: undefined } })
       }
       queue.transport.log(`the ${verb} of message ${id} failed, so it may come again: ${message}`)

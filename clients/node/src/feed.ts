@@ -2,7 +2,7 @@
 
 import { PlimsollError } from './errors.js'
 import type { Delivery } from './message.js'
-import { hasCode, type Operations, POLL_MS } from './operations.js'
+import { type Operations, POLL_MS } from './operations.js'
 import { NEXT_MESSAGE, PATIENCE_MS, type Places } from './places.js'
 import { Poll } from './pool.js'
 import { Retry, TRY_MAX_MS } from './retry.js'
@@ -149,12 +149,9 @@ export class Feed {
   }
 
   async #followStream(): Promise<void> {
-    // An older broker has no streams.
-    const reply = await this.#send('stream', { credit: this.concurrency }).catch((error) =>
-      hasCode(error, 'NOT_FOUND') ? undefined : Promise.reject(error),
-    )
+    const reply = await this.#send('stream', { credit: this.concurrency })
     this.#streamsFromMs = now() + 60_000
-    if (!reply?.stream) return
+    if (!reply.stream) return
     const stream = (this.#stream = { ...reply.stream, count: 0 })
     if (this.poll.stopped.aborted) this.stop()
     const failure = await this.#read(stream)

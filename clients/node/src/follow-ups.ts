@@ -30,8 +30,7 @@ export function lacksRoom(outcome: unknown): outcome is PlimsollError {
 /** The caller's job, if that came from the broker with these addresses. */
 export function publishingJob(urls: string[]): RunningJob | undefined {
   const job = handled.getStore() ?? hooked.getStore()
-  // A copy of an older version has no lease there.
-  return job?.lease?.isRunning && job.source.transport.urls.some((url) => urls.includes(url)) ? job : undefined
+  return job?.lease.isRunning && job.source.transport.urls.some((url) => urls.includes(url)) ? job : undefined
 }
 
 /** The publishes of one job that share a batcher. */

@@ -50,7 +50,7 @@ export class UnknownJob extends Error {}
 
 /** Any nack ends a message that is cancelled. */
 export const CANCELLED: Settlement = { verb: 'nack' }
-/** With every version of the broker, a hold uses no attempt. */
+/** A hold uses no attempt. */
 export const GIVE_BACK: Settlement = { verb: 'nack', fields: { hold_ms: 1 } }
 
 export function checkRoute<Checked>(handler: Checked, timeoutMs?: number): Checked {

@@ -14,7 +14,7 @@ const PROGRESS_MAX = 256
 const BATCH_MAX = 500
 const RETRY_MS = 100
 const REPORT_MS = 1_000
-// A broker that has refused progress may be upgraded.
+// A proxy may refuse a request with progress for its size. Leases are then extended without progress for so long.
 const REFUSED_MS = 600_000
 
 export class Lease {
@@ -228,8 +228,8 @@ export class Leases {
         if (['gone', 'foreign'].includes(results[at])) this.#lose(lease, lease.isCancelled ? 'the message is cancelled' : 'it has ended')
       })
     } catch (error) {
-      if (!(hasProgress && error instanceof PlimsollError && (error.status === 400 || error.status === 413))) throw error
-      transport.log(`progress is not shown, because the broker refuses it and may need an upgrade: ${error.message}`)
+      if (!(hasProgress && error instanceof PlimsollError && error.status === 413)) throw error
+      transport.log(`progress is not shown, because its request is too large: ${error.message}`)
       this.#refusedUntilMs = now() + REFUSED_MS
       await this.#send(leases, retry, lengthMs)
     }

@@ -97,7 +97,7 @@ export function readMessage(lease: Lease, queue: string): Message {
     attributes: delivery.attributes ?? {},
     publishedMs: delivery.published_ms,
     deadLetter: delivery.dead_letter ?? null,
-    // An older broker lets a publisher write anything there.
+    // A message that was stored before 0.3.0 may have anything there.
     group: counts ? safely(() => readCounts(JSON.parse(counts)), null) : null,
     firstId,
     // Most handlers never look, and a signal is costly to make.

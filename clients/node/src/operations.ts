@@ -31,7 +31,6 @@ const OMITTED: Fields = {
 const FIXED = ['data_dir', 'ordering_key', 'unique_key']
 /** The only field of the result that stands for one which could not be kept. */
 export const RESULT_ERROR = 'plimsoll-result-error'
-const NEEDS_UPGRADE = 'the broker may need an upgrade'
 
 interface Outcome extends Fields {
   how: string | null
@@ -181,7 +180,7 @@ export class Operations {
     return known === true ? undefined : known
   }
 
-  /** Each group asks, because an older broker would take its headers for ordinary ones, and run the last step first. */
+  /** Each group asks, because the setting may have been turned off, or the queue made anew. */
   async requireGroups(): Promise<void> {
     const settings = await this.ask<{ settings: Fields }>('GET', '', undefined, 'settings').then(
       (shown) => shown.settings,
@@ -189,8 +188,7 @@ export class Operations {
     )
     if (settings.groups) return
     await this.ask('PATCH', '', { groups: true }, 'result').catch((error: PlimsollError) => {
-      const advice = error.status === 400 ? `, and ${NEEDS_UPGRADE}` : ''
-      throw copied(error, `queue ${JSON.stringify(this.name)} needs the setting groups${advice}: ${error.message}`)
+      throw copied(error, `queue ${JSON.stringify(this.name)} needs the setting groups: ${error.message}`)
     })
   }
 
@@ -343,7 +341,6 @@ export class Operations {
       return true
     } catch (error) {
       if (hasCode(error, 'MESSAGE_NOT_FOUND', 'MESSAGE_IN_FLIGHT') && !error.outcomeUnknown) return false
-      if (running && hasCode(error, 'INVALID_REQUEST')) throw copied(error, `${error.message}; ${NEEDS_UPGRADE} to cancel running messages`)
       throw error
     }
   }

@@ -35,7 +35,7 @@ export function publishBulk(queue: Operations, lines: Line[]): Promise<Published
 /** Completes an equal call that an earlier attempt has left unfinished. After a finished one it may be new work, and is stored again. */
 async function resume(queue: Operations, lines: Line[], attempt: Attempt): Promise<Published[]> {
   const [{ message }, repeats] = [attempt, new Set<number>()]
-  // Before 0.3.0 a broker's time of publishing can differ between deliveries.
+  // The name must stay as it is between releases, or a retry after an upgrade would store its items again.
   const name = digest([message.id, message.queue, digest(message.payload), queue.name, lines.map(content)])
   const nth = rank(attempt, name, Symbol())
   const keyed = lines.map((line, at): Line => {

@@ -305,12 +305,8 @@ class Consumer:
         except PlimsollError as error:
             if settlement.result and error.status in (400, 413):
                 return await self._settle(lease, ACK if unfit is not None else Settlement("ack", unfit_result=error.message))
-            # An older broker can only hold the whole queue. An unknown job would block that queue, so it fails.
-            if "alone" in settlement.fields and error.status == 400:
-                text = settlement.fields.get("error")
-                return await self._settle(lease, Settlement("nack", {"error": text} if text else {"hold_ms": 1_000}))
-            # An older broker refuses a trace.
-            if "trace" in settlement.fields and error.status in (400, 413):
+            # A proxy may limit the size of a request.
+            if "trace" in settlement.fields and error.status == 413:
                 fields = {name: value for name, value in settlement.fields.items() if name != "trace"}
                 return await self._settle(lease, Settlement(settlement.verb, fields))
             warn(f"the {settlement.verb} of message {lease.message.id} failed, so it may come again: {error.message}")

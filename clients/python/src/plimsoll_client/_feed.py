@@ -136,13 +136,7 @@ class Feed:
         return bool(deliveries)
 
     async def _follow_stream(self) -> None:
-        try:
-            stream = (await self._send("stream", credit=self._concurrency)).stream
-        except PlimsollError as error:
-            # An older broker has no streams.
-            if error.code != "NOT_FOUND":
-                raise
-            stream = None
+        stream = (await self._send("stream", credit=self._concurrency)).stream
         if not stream:
             self._streams_from_ms = now_ms() + 60_000
             return

@@ -55,7 +55,7 @@ class Settlement:
 ACK = Settlement("ack")
 # Any nack ends a message that is cancelled.
 CANCELLED = Settlement("nack")
-# With every version of the broker, a hold uses no attempt.
+# A hold uses no attempt.
 GIVE_BACK = Settlement("nack", {"hold_ms": 1})
 
 

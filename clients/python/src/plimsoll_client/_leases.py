@@ -21,7 +21,7 @@ from ._waits import warn
 BATCH_MAX = 500
 TICK_MS = 100
 REPORT_MS = 1_000
-# A broker that has refused progress may be upgraded.
+# A proxy may refuse a request with progress for its size. Leases are then extended without progress for so long.
 REFUSED_MS = 600_000
 
 
@@ -164,9 +164,9 @@ class Leases:
         try:
             reply = await self._queue.transport.send(Request(f"{self._queue.path}/extend", body, "results", lane=None), retry)
         except PlimsollError as error:
-            if not has_progress or error.status not in (400, 413):
+            if not has_progress or error.status != 413:
                 raise
-            warn(f"progress is not shown, because the broker refuses it and may need an upgrade: {error.message}")
+            warn(f"progress is not shown, because its request is too large: {error.message}")
             self._refused_until_ms = now_ms() + REFUSED_MS
             return await self._send(leases, fields, retry)
         for at in reply.fields.get("cancelled", ()):

@@ -173,7 +173,7 @@ def read_message(delivery: dict[str, Any], queue: str, lease_lost: Event) -> Mes
 def _take_counts(headers: dict[str, str]) -> GroupCounts | None:
     """Removes them, because a job may pass its headers on to the next one."""
     if text := headers.pop(COUNTS_HEADER, None):
-        # An older broker lets a publisher write anything there.
+        # A message that was stored before 0.3.0 may have anything there.
         with suppress(Exception):
             counts = json.loads(text)
             return GroupCounts(acked=int(counts["acked"]), failed=int(counts["failed"]), open=int(counts["open"]))

@@ -194,7 +194,7 @@ class Operations:
 
     async def declare(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the queue's settings."""
-        current: dict[str, Any] = (await self._put(write_settings(settings))).get("settings", {})
+        current: dict[str, Any] = (await self._put(write_settings(settings)))["settings"]
         self._log_differences(current)
         return current
 
@@ -229,7 +229,7 @@ class Operations:
         known.add(self.name)
 
     async def require_groups(self) -> None:
-        """Each group asks, because an older broker would take its headers for ordinary ones, and run the last step first."""
+        """Each group asks, because the setting may have been turned off, or the queue made anew."""
         try:
             settings = (await self.status())["settings"]
         except PlimsollError as error:
@@ -240,8 +240,7 @@ class Operations:
             if not settings.get("groups"):
                 await self.update({"groups": True})
         except PlimsollError as error:
-            advice = ", and the broker may need an upgrade" if error.status == 400 else ""
-            error.message = f"queue {self.name!r} needs the setting groups{advice}: {error.message}"
+            error.message = f"queue {self.name!r} needs the setting groups: {error.message}"
             raise
 
     async def compare_once(self) -> None:
@@ -320,8 +319,6 @@ class Operations:
         except PlimsollError as error:
             if error.code in ("MESSAGE_NOT_FOUND", "MESSAGE_IN_FLIGHT") and not error.outcome_unknown:
                 return False
-            if running and error.code == "INVALID_REQUEST":
-                error.message += "; the broker may need an upgrade to cancel running messages"
             raise
         return True
 

@@ -30,7 +30,7 @@ class Bulk:
 
     def __init__(self, queue: Operations, parent: Message, lines: Sequence[Line]) -> None:
         self._queue, self._parent, self._was_sent = queue, parent, False
-        # Before 0.3.0 a broker's time of publishing can differ between deliveries.
+        # The name must stay as it is between releases, or a retry after an upgrade would store its items again.
         name = digest([parent.id, parent.queue, hashlib.sha256(parent.payload).hexdigest(), queue.name, *map(content, lines)])
         self._name = name, next(_attempts.setdefault(parent.lease_lost, {}).setdefault(name, itertools.count()))
 
