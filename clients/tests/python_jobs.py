@@ -177,17 +177,6 @@ class Jobs(Case):
         for hint, value in ((list[UUID], [id, "a"]), (set[str], id), (object, id)):
             self.assertRaises(TypeError, self.typed(hint).enqueue, value)
 
-    def test_without_typed_arguments_a_job_gets_the_json_form_whoever_has_enqueued_it(self):
-        cases = {datetime: (datetime(2030, 1, 2), "2030-01-02T00:00:00"), tuple[int, int]: ((1, 2), [1, 2]), Size: (Size.LARGE, 2)}
-        sent = [self.typed(hint).enqueue(value) for hint, (value, _) in cases.items()]
-        self.client = self.closing(Client(self.broker.url, typed_arguments=False))
-        self.jobs = self.client.job_queue(self.queue)
-        sent += [self.typed(hint).enqueue(value) for hint, (value, _) in cases.items()]
-        self.assertEqual(["plimsoll-typed" in message.headers for message in self.jobs.peek()], [True] * 3 + [False] * 3)
-        self.work()
-        self.assertEqual([one.result(0) for one in sent], [repr(arrived) for _, arrived in cases.values()] * 2)
-        self.assertRaises(TypeError, self.typed(UUID).enqueue, UUID(int=1))
-
     def test_an_argument_that_would_change_is_refused(self):
         paid = Box([])
         paid.state = "paid"

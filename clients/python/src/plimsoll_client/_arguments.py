@@ -46,10 +46,10 @@ MAPPINGS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, OrderedDict, Cou
 
 
 class Fields:
-    """The annotated parameters of a function, or the fields of a class. Unless `is_typed`, all values stay plain JSON."""
+    """The annotated parameters of a function, or the fields of a class."""
 
-    def __init__(self, owner: Any, is_typed: bool = True) -> None:
-        self._owner, self._is_typed = get_origin(owner) or owner, is_typed
+    def __init__(self, owner: Any) -> None:
+        self._owner = get_origin(owner) or owner
         self._variables = dict(zip(getattr(self._owner, "__parameters__", ()), get_args(owner), strict=False))
 
     @cached_property
@@ -65,7 +65,7 @@ class Fields:
 
     @cached_property
     def _readers(self) -> dict[str, Reader | None]:
-        readers = {name: _reader(hint) for name, hint in self._hints.items()} if self._is_typed else {}
+        readers = {name: _reader(hint) for name, hint in self._hints.items()}
         return readers if any(readers.values()) else {}
 
     def write(self, values: dict[str, Any]) -> tuple[dict[str, Any], str]:

@@ -67,7 +67,6 @@ class Registry:
         self._throttles = throttles
         self._routes: dict[str | None, Route] = {}
         self._fields: dict[str, Fields] = {}
-        self._is_typed = client._has_typed_arguments
         self._unique: set[str] = set()
 
     def add(
@@ -79,7 +78,7 @@ class Registry:
         partial_groups: bool,
         options: FailureOptions,
     ) -> None:
-        route, fields = self._route(name, function, timeout, options), Fields(function, self._is_typed)
+        route, fields = self._route(name, function, timeout, options), Fields(function)
         if unique:
             self._ask_for_unique_key()
             self._unique.add(name)

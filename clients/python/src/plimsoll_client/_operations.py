@@ -108,7 +108,6 @@ class BaseClient:
         timeout_ms: Duration = TIMEOUT_MS,
         around_enqueue: Iterable[EnqueueHook] = (),
         around_job: Iterable[JobHook] = (),
-        typed_arguments: bool = True,
         on_worker_start: Iterable[WorkerHook] = (),
         on_worker_stop: Iterable[WorkerHook] = (),
         on_final_failure: Iterable[FailureHook] = (),
@@ -122,10 +121,7 @@ class BaseClient:
         A hook of `around_enqueue` or `around_job` takes a message and `next`, and returns `next()`. The first of a list is the outermost.
         Each process that runs jobs calls `on_worker_start` before its first job, and `on_worker_stop` after its last.
         A hook of `on_final_failure` takes the message and the error's text of a job that is not retried again.
-
-        With `typed_arguments=False` annotations convert nothing, as in 0.2.0: a job gets a date as text, and a tuple as a list.
         """
-        self._has_typed_arguments = typed_arguments
         self.around_enqueue, self.around_job = list(around_enqueue), list(around_job)
         self.on_worker_start, self.on_worker_stop = list(on_worker_start), list(on_worker_stop)
         self.on_final_failure = list(on_final_failure)
