@@ -71,15 +71,24 @@ class Node(Case):
         self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
         self.assertHas(self.ask("GET"), depth=1)
 
-    def test_throttles_of_the_status_can_be_changed_by_either_name(self):
-        self.ask("PATCH", throttles=[{"name": "either", "limits": [{"count": 1, "per_ms": 1_000}, {"count": 2, "per_ms": 5_000}]}])
+    def test_throttles_of_the_status_can_be_changed(self) -> None:
+        throttle = {"name": "mail", "key": [{"header": "to"}], "when_key_missing": "unthrottled", "only": {"header": "job", "is": ["a"]}}
+        self.ask("PATCH", throttles=[{**throttle, "limits": [{"count": 1, "per_ms": 1_000}]}])
         source = f"""
             import {{ Client }} from 'plimsoll-client'
             const queue = new Client().queue({json.dumps(self.queue)})
             const {{ throttles }} = (await queue.status()).settings
-            throttles[0].limits[0].per_ms += 1
-            throttles[0].limits[1].perMs += 7
+            throttles[0].limits[0].perMs += 7
             await queue.update({{ throttles }})
         """
         self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
-        self.assertEqual([of["per_ms"] for of in self.ask("GET")["settings"]["throttles"][0]["limits"]], [1_001, 5_007])
+        self.assertEqual(self.ask("GET")["settings"]["throttles"], [{**throttle, "limits": [{"count": 1, "per_ms": 1_007}]}])
+
+    def test_a_throttle_with_the_names_of_the_http_api_is_refused(self) -> None:
+        throttles = {
+            "per_ms": {"name": "mail", "limits": [{"count": 1, "perMs": 1_000, "per_ms": 2_000}]},
+            "when_key_missing": {"name": "mail", "limits": [{"count": 1, "perMs": 1_000}], "when_key_missing": "unthrottled"},
+        }
+        for name, throttle in throttles.items():
+            outcomes = self.calls(["declare", {"throttles": [throttle]}], ["update", {"throttles": [throttle]}])
+            self.assertEqual(outcomes, [{"mistake": f'unknown option "{name}"'}] * 2)

@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { types } from 'node:util'
 import { refuseUnknown } from './errors.js'
-import type { KeyPart, Throttle } from './throttle.js'
+import { type KeyPart, type Throttle, writeThrottle } from './throttle.js'
 import { camelCase, type Fields, requestFields, toJson, wellFormed } from './values.js'
 
 export type Payload = string | Uint8Array
@@ -100,28 +100,20 @@ export function hasHeader(key: unknown, ...names: string[]): boolean {
   return Array.isArray(key) && (key as { header?: string }[]).some(({ header = '' }) => names.includes(header))
 }
 
-function mapThrottles(settings: Fields, convert: (fields: object) => object): Fields {
-  if (!Array.isArray(settings.throttles)) return settings
-  const throttles = (settings.throttles as Partial<Throttle>[]).map((one) => convert({ ...one, limits: one.limits?.map(convert) }))
-  return { ...settings, throttles }
-}
-
 export function writeSettings(settings: object): Fields {
-  return mapThrottles(requestFields(settings), requestFields)
+  const fields = requestFields(settings)
+  if (Array.isArray(fields.throttles)) {
+    fields.throttles = fields.throttles.map(({ only, ...throttle }) => ({ ...writeThrottle(throttle), only }))
+  }
+  return fields
 }
 
 export function readSettings(settings: Fields): QueueSettings {
   if (settings.webhook) settings.webhook = camelCase(settings.webhook)
-  return camelCase(mapThrottles(settings, withCamelCase))
-}
-
-/** Programs for version 0.2.0 read and change throttles by the broker's names. So those stay, and the others are aliases. */
-function withCamelCase(fields: object): object {
-  const own = fields as Fields
-  for (const [alias, name] of Object.entries({ perMs: 'per_ms', whenKeyMissing: 'when_key_missing' })) {
-    if (name in own) Object.defineProperty(own, alias, { get: () => own[name], set: (value) => (own[name] = value) })
+  if (Array.isArray(settings.throttles)) {
+    settings.throttles = settings.throttles.map((throttle) => camelCase({ ...throttle, limits: throttle.limits.map(camelCase) }))
   }
-  return own
+  return camelCase(settings)
 }
 
 export function writeLine(payload: Payload, options: PublishOptions): Line {
