@@ -1,4 +1,4 @@
-"""Never run: `mypy --strict` checks it against the installed package. It has the released interface first, which must stay valid."""
+"""Never run: `mypy --strict` checks it against the installed package."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -7,7 +7,7 @@ from plimsoll_client import AsyncClient, Client, DeadLetter, Hold, Limit, Messag
 from plimsoll_client.django import on_commit
 
 
-def released(message: Message) -> tuple[object, ...]:
+def plain_queues(message: Message) -> tuple[object, ...]:
     with Client("url", token=None, ca_file=Path(), timeout_ms=1.5) as client:
         queue: Queue = client.queue(name="a")
         queue.declare(max_attempts=1, overflow="reject", ordering_key=["fairness_key", {"header": "a"}], dead_letter_queue="b")

@@ -39,12 +39,6 @@ export interface Enqueued<Result> extends Published {
   /** As `Queue.result`. */
   result(options?: { timeoutMs?: number }): Promise<Result>
   /** As `Queue.cancel`. */
-  cancel(): Promise<boolean>
-}
-
-/** What the client returns. Programs implement `Enqueued` in their mocks, so that gets no new members. */
-export interface EnqueuedJob<Result> extends Enqueued<Result> {
-  /** As `Queue.cancel`. */
   cancel(options?: { running?: boolean }): Promise<boolean>
   /** As `Queue.messageStatus`. */
   status(): Promise<MessageStatus>
@@ -68,24 +62,11 @@ export interface Job<Data, Result> {
   readonly name: string
   /** Resolves when the job is on the broker's disk. */
   enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
-  /** Enqueues one job for each item, as `Queue.publishAll` does. */
-  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
-}
-
-/**
- * What `JobQueue.job` returns. Programs implement `Job` in their mocks, so that gets no new members. A spy takes its type from the last
- * overload, which therefore has the smaller types, here and in `JobQueue`.
- */
-export interface DefinedJob<Data, Result> extends Job<Data, Result> {
-  /** Resolves when the job is on the broker's disk. */
-  enqueue(data: Data, options?: PublishOptions): Promise<EnqueuedJob<Result>>
-  enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
   /** The job with this data, as the last step or a member of a group. */
   call(data: Data, options?: PublishOptions): Call<Result>
   /** Enqueues a group, and resolves to its last step. A job's retry keeps its complete group, and replaces an incomplete one. */
-  enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<EnqueuedJob<Last>>
+  enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<Enqueued<Last>>
   /** Enqueues one job for each item, as `Queue.publishAll` does. */
-  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<EnqueuedJob<Result>[]>
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
 }
 
@@ -140,18 +121,8 @@ export class JobQueue extends Queue {
   job<Data = void, Result = unknown>(
     name: string,
     work: (data: Data, message: Delivered) => Result,
-    options?: JobOptions<Data, Result>,
-  ): DefinedJob<Data, Awaited<Result>>
-  job<Data = void, Result = unknown>(
-    name: string,
-    work: (data: Data, message: Delivered) => Result,
-    options?: JobOptions<Data, Result>,
-  ): Job<Data, Awaited<Result>>
-  job<Data = void, Result = unknown>(
-    name: string,
-    work: (data: Data, message: Delivered) => Result,
     { unique, partialGroups, parse, parseResult, ...options }: JobOptions<Data, Result> = {},
-  ): DefinedJob<Data, Awaited<Result>> {
+  ): Job<Data, Awaited<Result>> {
     if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
     const rules = readRules(work, options)
     if ([parse, parseResult].some((one) => one && typeof one !== 'function')) throw new TypeError('parse and parseResult must be functions')
@@ -173,7 +144,7 @@ export class JobQueue extends Queue {
       name,
       enqueue: (data, options) => this.enqueue(name, data, options),
       call: (data, options = {}) => this.#call(name, data, options),
-      enqueueAll: this.#enqueueAll.bind(this, name) as DefinedJob<Data, Awaited<Result>>['enqueueAll'],
+      enqueueAll: this.#enqueueAll.bind(this, name) as Job<Data, Awaited<Result>>['enqueueAll'],
     }
   }
 
@@ -184,13 +155,11 @@ export class JobQueue extends Queue {
   }
 
   /** Publishes a job whose code this program need not have. */
-  enqueue<Result = unknown>(name: string, data?: unknown, options?: PublishOptions & { unique?: boolean }): Promise<EnqueuedJob<Result>>
-  enqueue<Result = unknown>(name: string, data?: unknown, options?: PublishOptions & { unique?: boolean }): Promise<Enqueued<Result>>
   async enqueue<Result = unknown>(
     name: string,
     data?: unknown,
     { unique, ...options }: PublishOptions & { unique?: boolean } = {},
-  ): Promise<EnqueuedJob<Result>> {
+  ): Promise<Enqueued<Result>> {
     return this.#enqueued(name, await this.#operations.publish(this.#write(name, data, options, unique)))
   }
 
@@ -256,7 +225,7 @@ export class JobQueue extends Queue {
     return Object.assign(writeJsonLine(data ?? null, Object.assign({}, options, { headers })), { isUnique })
   }
 
-  #enqueued<Result>(name: string, { id, duplicate }: Published): EnqueuedJob<Result> {
+  #enqueued<Result>(name: string, { id, duplicate }: Published): Enqueued<Result> {
     const parse = this.#routes.get(name)?.parseResult
     return {
       id,
