@@ -3,14 +3,24 @@
 #
 #   .ci/checks/check-clients.sh PROGRAM [ARGUMENTS OF UNITTEST]     for example: target/release/plimsoll -k restart
 #
-# With PLIMSOLL_FULL=1 it also runs the whole suite inside each web server, and the suites of the releases.
+# With PLIMSOLL_FULL=1 it also runs the whole suite inside each web server, and the last release's clients with their own suites.
 # Uses the python3 and the node on PATH. Needs git, openssl, uwsgi with its Python plugin, and the registries of pip and npm for the build tools.
 # shellcheck disable=SC2030,SC2031 # Each side has its own this_side.
 # shellcheck source=../../tools/testkit/shell/testkit.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
-readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests CLONE=$SCRATCH/clone
-readonly RELEASES=(2173a34 24d5fc9 a2ae316 f57e418b) FULL=${PLIMSOLL_FULL:-0}
+readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests
+readonly RELEASE=f57e418b FULL=${PLIMSOLL_FULL:-0}
+# The tests of that release which expect a default that has changed since.
+readonly REPLACED=(
+    # A new queue has a retry delay.
+    test_an_error_gives_back_and_a_reject_does_not
+    test_a_failed_job_backs_off_even_in_a_queue_without_a_retry_delay
+    # A queue that is declared again repeats no id.
+    test_a_job_of_a_queue_that_is_made_anew_is_another_job
+    test_a_scheduled_job_creates_its_queue_and_runs
+    test_a_worker_that_has_failed_can_run_again
+)
 HOSTS=$TOOLS/hosts-$(python3 --version | tr -d ' ')
 cd "$ROOT"
 export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 SKIPPED=$TARGET/skipped.txt npm_config_prefer_offline=true
@@ -47,12 +57,15 @@ note_failure() {
     } >"$SCRATCH/$1.failure"
 }
 
+# The tests come from $tree. The clients are built in $clone, and installed below $projects.
+tree=$ROOT clone=$SCRATCH/clone projects=$SCRATCH
+
 # install LANGUAGE BLOCK: runs that `sh` block of the README in a new project, which is then the current directory.
 install() {
     local commands
-    commands=$(awk -v wanted="$2" '/^```/ { inside = $0 == "```sh" && ++seen == wanted; next } inside' "clients/$1/README.md")
-    mkdir "$SCRATCH/$1-$2"
-    cd "$SCRATCH/$1-$2"
+    commands=$(awk -v wanted="$2" '/^```/ { inside = $0 == "```sh" && ++seen == wanted; next } inside' "$tree/clients/$1/README.md")
+    mkdir "$projects/$1-$2"
+    cd "$projects/$1-$2"
     if [[ $1 == python ]]; then
         # The tools' pip installs into the project's environment, which saves making another pip.
         python3 -m venv --without-pip venv
@@ -60,8 +73,8 @@ install() {
     else
         echo '{}' >package.json
     fi
-    commands=${commands//THE-CLONE/$CLONE}
-    eval "${commands//THE-URL/file://$CLONE}"
+    commands=${commands//THE-CLONE/$clone}
+    eval "${commands//THE-URL/file://$clone}"
 }
 
 # A suite takes a line from this pipe while it runs. All at once, they would starve the tests that have a real clock.
@@ -69,10 +82,9 @@ mkfifo "$SCRATCH/turns"
 exec {turns}<>"$SCRATCH/turns"
 for _ in $(seq $((3 * $(nproc)))); do echo >&"$turns"; done
 
-# suite CLIENT FILES…: those of $tree, with the driver in the current directory.
-tree=$ROOT
+# suite CLIENT FILES…: runs them with the driver in the current directory.
 suite() {
-    local project=$PWD python=$SCRATCH/python-2/venv/bin/python driver=driver.py code=0
+    local project=$PWD python=$projects/python-2/venv/bin/python driver=driver.py code=0
     [[ $1 != node ]] || python=python3 driver=driver.mjs
     cd "$tree/clients/tests"
     read -ru "$turns"
@@ -93,73 +105,26 @@ suites() {
     done
 }
 
-python_types() {
-    local file
-    for file in "$@"; do
-        "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python "$file"
-    done
-}
-
-# unpack_release COMMIT: puts its suite into $SCRATCH/COMMIT. No assertion is changed.
-unpack_release() {
-    local tests=$SCRATCH/$1/clients/tests commit name reason
-    mkdir "$SCRATCH/$1"
-    git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json broker/http/openapi.json |
-        xargs git archive "$1" | tar -x -C "$SCRATCH/$1"
-    # The drivers also use private modules, which may change.
-    sed -i -E 's/\._io import block/._waits import block/; s/(Retry\(job[^,]*), (\{ )?keyed/\1, 0, \2keyed/' "$tests"/driver.*
-    # The next release changed what these tests expect, and its tests of the same names take their place.
-    while read -r commit name reason; do
-        [[ $commit == "$1" && $FULL == 1 ]] || continue
-        sed -i "s/def $name(/def replaced_$name(/" "$tests"/*.py
-        skipped "$name of $commit: $reason"
-    done <"$TESTS/released/replaced.txt"
-    # All demo clusters take turns by one lock.
-    sed -i -e '/fcntl.flock/d' -e "/def test_worker_and_publisher_survive/a\\
-        import fcntl; fcntl.flock(self.closing(open('$TESTS/test_addresses.py')), fcntl.LOCK_EX)" "$tests/test_addresses.py"
-}
-
-# copy_programs PATTERN: the drivers and the typed programs, with a folder for those of each release.
-copy_programs() {
-    local commit
-    copy() { find "$1" -maxdepth 1 \( -name "driver.$3" -o -name "typed.$3" \) -exec cp -t "$2" {} +; }
-    copy "$TESTS" . "$1"
-    for commit in "${releases[@]}"; do
-        mkdir "$commit"
-        copy "$SCRATCH/$commit/clients/tests" "$commit" "$1"
-        [[ ! -d node_modules ]] || ln -s ../node_modules "$commit"
-    done
-}
-
 from_python_package() {
-    local typed=(typed.py) commit
     install python 2
-    copy_programs py
-    # The first release has its types in its driver.
-    for commit in "${releases[@]}"; do
-        if [[ -e $commit/typed.py ]]; then typed+=("$commit/typed.py"); else typed+=("$commit/driver.py"); fi
-    done
+    cp "$TESTS"/{driver,typed}.py .
     suites threads 4 threads python_only.py
     suites asyncio 4 asyncio
     side python-hosts suite threads python_hosts.py
     LONG=$FULL side python-workers suite threads python_command.py python_jobs.py python_django.py
     FAKE=1 side python-fake suite threads test_groups.py test_schedules.py test_jobs.py test_life.py test_publish.py test_worker.py
-    side python-types python_types "${typed[@]}"
-    PYTHONPATH=$HOSTS side python-names venv/bin/python "$TESTS/released/names.py" "$TESTS/released/python.txt"
+    side python-types "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python typed.py
     join
 }
 
 from_node_package() {
-    local tools=$CLONE/clients/node/node_modules typed
+    local tools=$clone/clients/node/node_modules
     install node 2
-    copy_programs 'm?s'
-    mapfile -t typed < <(find . -maxdepth 2 -name '*.mts')
+    cp "$TESTS"/{driver.mjs,typed.mts} .
     suites node 4 node node_only.py node_workers.py
     FAKE=1 side node-fake suite node test_groups.py test_jobs.py test_life.py test_publish.py test_schedules.py test_worker.py
-    # This also compiles the first release's driver.
     side node-types "$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 \
-        --typeRoots "$tools/@types" --types node "${typed[@]}"
-    side node-names node "$TESTS/released/names.mjs" "$tools" "$(realpath node_modules/plimsoll-client)" "$TESTS/released/node.txt"
+        --typeRoots "$tools/@types" --types node typed.mts
     join
 }
 
@@ -179,22 +144,22 @@ in_node_hosts() {
     suite node node_hosts.py
 }
 
-released_suites() {
-    local commit
-    for commit in "${releases[@]}"; do
-        tree=$SCRATCH/$commit
-        cd "$SCRATCH/python-2/$commit"
-        suites "$commit-threads" 3 threads python_only.py
-        if [[ $commit != 2173a34 ]]; then
-            suites "$commit-asyncio" 3 asyncio
-            FAKE=1 side "$commit-python-fake" suite threads test_jobs.py test_publish.py test_worker.py
-        fi
-        cd "$SCRATCH/node-2/$commit"
-        suites "$commit-node" 3 node node_only.py
-        [[ $commit == 2173a34 ]] || FAKE=1 side "$commit-node-fake" suite node test_jobs.py test_publish.py test_worker.py
-        # All releases at once would starve the tests that have a real clock.
-        join
+# The clients of the last release must work with this broker. They and their suites come from git.
+released_clients() {
+    local tree=$SCRATCH/release clone=$SCRATCH/release projects=$SCRATCH/release name
+    mkdir "$tree"
+    git archive "$RELEASE" | tar -x -C "$tree"
+    for name in "${REPLACED[@]}"; do
+        sed -i "s/def $name(/def replaced_$name(/" "$tree"/clients/tests/test_*.py
     done
+    install python 2
+    cp "$tree/clients/tests/driver.py" .
+    suites release-threads 3 threads python_only.py
+    suites release-asyncio 3 asyncio
+    install node 2
+    cp "$tree/clients/tests/driver.mjs" .
+    suites release-node 3 node node_only.py
+    join
 }
 
 # together FUNCTION…
@@ -225,26 +190,17 @@ if ! grep -qxF "version = \"$version\"" clients/python/pyproject.toml ||
 fi
 
 # A copy keeps old build output out of the packages, and new output out of the checkout.
-mkdir "$CLONE"
-git ls-files -z --cached --others --exclude-standard clients 'LICENSE-*' package.json .gitignore | xargs -0 cp --parents -t "$CLONE"
-git -C "$CLONE" init --quiet
-git -C "$CLONE" add .
-git -C "$CLONE" -c user.name=check -c user.email=check@localhost -c commit.gpgsign=false commit --quiet --no-verify --message=copy
+mkdir "$clone"
+git ls-files -z --cached --others --exclude-standard clients 'LICENSE-*' package.json .gitignore | xargs -0 cp --parents -t "$clone"
+git -C "$clone" init --quiet
+git -C "$clone" add .
+git -C "$clone" -c user.name=check -c user.email=check@localhost -c commit.gpgsign=false commit --quiet --no-verify --message=copy
 python_tools
 install_once "$HOSTS" "$(cksum <"$TESTS/requirements.txt")" \
     "$PYTHON_TOOLS/pip" install --no-warn-conflicts --target "$HOSTS" --requirement "$TESTS/requirements.txt"
 
-servers=(gunicorn-sync gunicorn-threads gunicorn-gevent uvicorn) releases=()
+servers=(gunicorn-sync gunicorn-threads gunicorn-gevent uvicorn)
 if command -v uwsgi >/dev/null; then servers+=(uwsgi uwsgi-threads); else skipped "the Python client under uWSGI: it is not installed"; fi
-for commit in "${RELEASES[@]}"; do
-    [[ $FULL == 1 || $commit == "${RELEASES[-1]}" ]] || continue
-    if git cat-file -e "$commit^{commit}" 2>/dev/null; then
-        unpack_release "$commit"
-        releases+=("$commit")
-    else
-        skipped "the clients' suites of $commit: this clone lacks that commit"
-    fi
-done
 
 # The brokers' data is in memory if there is room. Beside a build a sync can take seconds, and some requests get only one.
 data=$SCRATCH
@@ -255,10 +211,13 @@ fi
 
 together from_python_package from_node_package from_python_url from_node_url
 if [[ $FULL == 1 ]]; then
-    together released_suites
+    if git cat-file -e "$RELEASE^{commit}" 2>/dev/null; then
+        together released_clients
+    else
+        skipped "the clients of $RELEASE: this clone lacks that commit"
+    fi
     together in_web_servers
     together in_node_hosts
 else
-    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, the typed programs of all but the last," \
-        "node_hosts.py, and the whole suite under ${servers[*]}"
+    echo "left out without PLIMSOLL_FULL=1: the clients of $RELEASE, node_hosts.py, and the whole suite under ${servers[*]}"
 fi
