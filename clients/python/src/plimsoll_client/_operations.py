@@ -108,7 +108,6 @@ class BaseClient:
         timeout_ms: Duration = TIMEOUT_MS,
         around_enqueue: Iterable[EnqueueHook] = (),
         around_job: Iterable[JobHook] = (),
-        typed_arguments: bool = True,
         on_worker_start: Iterable[WorkerHook] = (),
         on_worker_stop: Iterable[WorkerHook] = (),
         on_final_failure: Iterable[FailureHook] = (),
@@ -122,10 +121,7 @@ class BaseClient:
         A hook of `around_enqueue` or `around_job` takes a message and `next`, and returns `next()`. The first of a list is the outermost.
         Each process that runs jobs calls `on_worker_start` before its first job, and `on_worker_stop` after its last.
         A hook of `on_final_failure` takes the message and the error's text of a job that is not retried again.
-
-        With `typed_arguments=False` annotations convert nothing, as in 0.2.0: a job gets a date as text, and a tuple as a list.
         """
-        self._has_typed_arguments = typed_arguments
         self.around_enqueue, self.around_job = list(around_enqueue), list(around_job)
         self.on_worker_start, self.on_worker_stop = list(on_worker_start), list(on_worker_stop)
         self.on_final_failure = list(on_final_failure)
@@ -194,7 +190,7 @@ class Operations:
 
     async def declare(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the queue's settings."""
-        current: dict[str, Any] = (await self._put(write_settings(settings))).get("settings", {})
+        current: dict[str, Any] = (await self._put(write_settings(settings)))["settings"]
         self._log_differences(current)
         return current
 
@@ -229,7 +225,7 @@ class Operations:
         known.add(self.name)
 
     async def require_groups(self) -> None:
-        """Each group asks, because an older broker would take its headers for ordinary ones, and run the last step first."""
+        """Each group asks, because the setting may have been turned off, or the queue made anew."""
         try:
             settings = (await self.status())["settings"]
         except PlimsollError as error:
@@ -240,8 +236,7 @@ class Operations:
             if not settings.get("groups"):
                 await self.update({"groups": True})
         except PlimsollError as error:
-            advice = ", and the broker may need an upgrade" if error.status == 400 else ""
-            error.message = f"queue {self.name!r} needs the setting groups{advice}: {error.message}"
+            error.message = f"queue {self.name!r} needs the setting groups: {error.message}"
             raise
 
     async def compare_once(self) -> None:
@@ -320,8 +315,6 @@ class Operations:
         except PlimsollError as error:
             if error.code in ("MESSAGE_NOT_FOUND", "MESSAGE_IN_FLIGHT") and not error.outcome_unknown:
                 return False
-            if running and error.code == "INVALID_REQUEST":
-                error.message += "; the broker may need an upgrade to cancel running messages"
             raise
         return True
 
