@@ -171,56 +171,42 @@ impl<'a> Asked<'a> {
         (exclusive || auto_delete && !durable && !may_pile_up) && !needs_store
     }
 
-    /// Its first settings.
+    /// How many messages may be ready.
+    pub(crate) fn max_length(self) -> Option<u64> {
+        self.number(MAX_LENGTH)
+    }
+
+    /// How many bytes those may have.
+    pub(crate) fn max_bytes(self) -> Option<u64> {
+        self.number(MAX_BYTES)
+    }
+
+    /// Its first settings. Users expect the disk to be the only limit that they have not asked for.
     pub(crate) fn config(self) -> QueueConfig {
-        let mut config =
-            QueueConfig::from(QueueSettings { max_messages: 0, max_bytes: 0, ..self.settings() });
-        let bytes = self.number(MAX_BYTES);
-        config.extra.max_ready = if bytes == Some(0) { bytes } else { self.number(MAX_LENGTH) };
-        config.extra.max_ready_bytes = bytes.unwrap_or(0);
-        config.extra.dead_letter_dropped =
-            config.overflow == Overflow::DropOldest && self.dead_letters().is_some();
-        config
-    }
-
-    /// Refuses what nodes of an earlier version would ignore.
-    pub(crate) fn check_for_older_nodes(self) -> Result<(), Exception> {
-        let extra = self.config().extra;
-        let what = match () {
-            () if self.has_single_consumer() => SINGLE_ACTIVE,
-            () if extra.max_ready == Some(0) => "a length of 0",
-            () if extra.dead_letter_dropped || self.diverts_overflow() => {
-                "overflow to a dead-letter exchange"
-            }
-            () => return Ok(()),
-        };
-        Err(PRECONDITION
-            .because(format_args!("{what} works only when all nodes of the cluster are upgraded")))
-    }
-
-    /// The nearest settings that nodes of an earlier version know. Their length limits count held deliveries too.
-    /// Users expect the disk to be the only limit that they have not asked for.
-    pub(crate) fn settings(self) -> QueueSettings {
-        let (max_messages, max_bytes) = (self.number(MAX_LENGTH), self.number(MAX_BYTES));
-        let drops = max_messages.or(max_bytes).is_some()
-            && self.text(OVERFLOW).is_none_or(|of| of == "drop-head");
+        let (length, bytes) = (self.max_length(), self.max_bytes());
+        let drops = length.or(bytes).is_some()
+            && self.text(OVERFLOW).is_none_or(|mode| mode == "drop-head");
         let (defaults, has_letters) = (QueueSettings::default(), self.dead_letters().is_some());
         let limit = self.number(DELIVERY_LIMIT).and_then(|limit| u32::try_from(limit).ok());
-        QueueSettings {
+        let mut config = QueueConfig::from(QueueSettings {
             max_attempts: limit.map_or(0, |limit| limit + 1),
             // A requeued message is ready at once, as in RabbitMQ.
             retry_delay_ms: 0,
             max_queue_depth: 0,
             max_delayed: 0,
-            max_messages: max_messages.unwrap_or(0),
-            max_bytes: max_bytes.unwrap_or(0),
+            max_messages: 0,
+            max_bytes: 0,
             overflow: if drops { Overflow::DropOldest } else { Overflow::Reject },
             message_ttl_ms: self.number(MESSAGE_TTL).map_or(0, ttl_ms),
             dead_letter_expired: has_letters,
             max_dead: if has_letters { 0 } else { QueueSettings::EARLIER_MAX_DEAD },
             throttles: self.throttles().unwrap_or_default(),
             ..defaults
-        }
+        });
+        config.extra.max_ready = if bytes == Some(0) { bytes } else { length };
+        config.extra.max_ready_bytes = bytes.unwrap_or(0);
+        config.extra.dead_letter_dropped = drops && has_letters;
+        config
     }
 
     pub(crate) fn check(self) -> Result<(), Exception> {

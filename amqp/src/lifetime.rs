@@ -265,7 +265,7 @@ impl Queues {
                 continue;
             }
             cut_off = Duration::ZERO;
-            self.is_upgraded().await;
+            self.check_priorities().await;
             let now =
                 (self.service.topology_revision(), self.living_nodes(), self.service.led_shards());
             if round == ALL_EVERY || seen.as_ref() != Some(&now) {

@@ -60,7 +60,7 @@ pub(crate) enum Question {
     },
     /// A candidate for that has left.
     Vacancy,
-    /// What a worker consumes, of any queue. Nodes before 0.4.0 refuse it.
+    /// What a worker consumes, of any queue.
     Worker {
         identity: Identity,
         waits: bool,
@@ -79,9 +79,7 @@ pub(crate) struct Usage {
     /// If the node has it in memory.
     pub(crate) ready: Option<u64>,
     /// See [`Mark`].
-    #[serde(default)]
     pub(crate) is_closing: bool,
-    #[serde(default)]
     pub(crate) is_postponed: bool,
 }
 

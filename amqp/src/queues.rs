@@ -135,7 +135,6 @@ pub(crate) struct Queues {
     /// Held while the queues of nodes that have gone are removed.
     pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
     listens: bool,
-    is_upgraded: AtomicBool,
     has_high_priorities: AtomicBool,
     started: Instant,
     ids: AtomicU64,
@@ -200,7 +199,6 @@ impl Queues {
             follow_ups: account.pool(Use::Workers, bytes / 8, Oversize::Capped),
             workers: Default::default(),
             elections: Default::default(),
-            is_upgraded: service.node_number().is_none().into(),
             has_high_priorities: service.node_number().is_none().into(),
             marks: Default::default(),
             refusals: Default::default(),
@@ -221,17 +219,13 @@ impl Queues {
         queues
     }
 
-    /// False while its cluster has a node of an earlier version. Routing goes by the last answer.
-    pub(crate) async fn is_upgraded(&self) -> bool {
-        for (has, feature) in [
-            (&self.is_upgraded, Feature::AmqpArguments),
-            (&self.has_high_priorities, Feature::HighPriorities),
-        ] {
-            if !has.load(Relaxed) && Box::pin(self.service.has(feature)).await {
-                has.store(true, Relaxed);
-            }
+    /// Finds out whether all nodes know priorities above 10. Routing goes by the last answer.
+    pub(crate) async fn check_priorities(&self) {
+        if !self.has_high_priorities.load(Relaxed)
+            && Box::pin(self.service.has(Feature::HighPriorities)).await
+        {
+            self.has_high_priorities.store(true, Relaxed);
         }
-        self.is_upgraded.load(Relaxed)
     }
 
     pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
@@ -565,10 +559,7 @@ impl Queues {
             };
             let target = |(queue, is_delayed): (QueueName, bool)| {
                 let asked = topology.queue(&queue).map(Asked);
-                let top = match self.has_high_priorities.load(Relaxed) {
-                    true => u8::MAX,
-                    false => 9 + u8::from(self.is_upgraded.load(Relaxed)),
-                };
+                let top = if self.has_high_priorities.load(Relaxed) { u8::MAX } else { 10 };
                 let priorities = asked.and_then(|of| of.priorities(top));
                 Ok(Target {
                     priority: priorities.map_or(Band::DEFAULT, |of| envelope.priority(of)),

@@ -65,7 +65,7 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
             .await?;
     }
     let drops = settings.overflow == Overflow::DropOldest && !settings.extra.dead_letter_dropped;
-    if asked.dead_letters().is_some() && drops && link.queues.is_upgraded().await {
+    if asked.dead_letters().is_some() && drops {
         link.caller.change(name, serde_json::json!({ "dead_letter_dropped": true }), None).await?;
     }
     Ok(())
@@ -296,12 +296,8 @@ impl Channel {
             arguments: arguments(&declare.arguments)?,
         };
         Asked(&flags).check()?;
-        let config = if queues.is_upgraded().await {
-            Asked(&flags).config()
-        } else {
-            Asked(&flags).check_for_older_nodes()?;
-            Asked(&flags).settings().into()
-        };
+        queues.check_priorities().await;
+        let config = Asked(&flags).config();
         flags.in_memory = Asked(&flags).fits_in_memory();
         // Dead letters are published without this token, so it must cover where they go.
         if let Some((exchange, key)) = Asked(&flags).dead_letters() {

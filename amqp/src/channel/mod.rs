@@ -119,7 +119,7 @@ struct Channel {
 
 /// Runs a channel until its commands have ended and all of them are done.
 pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<Command>) {
-    link.queues.is_upgraded().await;
+    link.queues.check_priorities().await;
     link.channels.fetch_add(1, Relaxed);
     let mut channel = Channel {
         link,

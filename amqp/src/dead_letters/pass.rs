@@ -262,7 +262,8 @@ impl Pass<'_> {
         }
         let refused =
             |why: &dyn std::fmt::Display| format!("queue {:?} refuses them: {why}", queue.as_str());
-        let max_bytes = || queues.flags(queue).map_or(0, |of| Asked(&of).settings().max_bytes);
+        let max_bytes =
+            || queues.flags(queue).and_then(|flags| Asked(&flags).max_bytes()).unwrap_or(0);
         for (&(seq, _, message), mut result) in copies.iter().zip(results) {
             if matches!(result, Ok(false)) && !(1..message.size()).contains(&max_bytes()) {
                 result = Err(Fault::Unavailable("it is full".into()).into());

@@ -37,10 +37,10 @@ impl Settings {
             ("max_attempts", has("x-delivery-limit")),
             ("throttles", has(THROTTLES)),
         ];
-        let moved = old.map(|of| Asked(of).settings()).into_iter().flat_map(|of| {
+        let moved = old.map(Asked).into_iter().flat_map(|old| {
             [
-                ("max_messages", of.max_messages, "max_ready"),
-                ("max_bytes", of.max_bytes, "max_ready_bytes"),
+                ("max_messages", old.max_length().unwrap_or(0), "max_ready"),
+                ("max_bytes", old.max_bytes().unwrap_or(0), "max_ready_bytes"),
             ]
         });
         Self {
