@@ -1,8 +1,7 @@
 //! The log's lines about channels and connections that the broker closes.
 
-use crate::lock;
+use parking_lot::Mutex;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,7 +22,7 @@ pub(crate) struct Refusals(Mutex<Option<(Instant, u64)>>);
 
 impl Refusals {
     pub(crate) fn log(&self, client: SocketAddr, why: &str) {
-        let mut second = lock(&self.0);
+        let mut second = self.0.lock();
         second.take_if(|(since, _)| since.elapsed() >= Duration::from_secs(1));
         let (_, count) = second.get_or_insert((Instant::now(), 0));
         *count += 1;

@@ -6,13 +6,13 @@ use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_IMPLEMENTED, PRECONDITION,
     RESOURCE_ERROR, UNEXPECTED_FRAME,
 };
+use crate::handshake;
 use crate::link::{Link, PATIENCE, WAITING_MAX};
 use crate::output::Output;
 use crate::queues::Queues;
 use crate::server::stopped;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::workers::Membership;
-use crate::{handshake, lock};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_MAX;
@@ -213,7 +213,7 @@ pub(crate) async fn serve(
         owed: Default::default(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
     });
-    lock(&link.queues.links).insert(link.number, Arc::downgrade(&link));
+    link.queues.links.lock().insert(link.number, Arc::downgrade(&link));
     let (from, to) = tokio::io::split(io);
     let mut connection = Connection {
         link: Arc::clone(&link),

@@ -6,17 +6,17 @@ mod pass;
 use crate::arguments::Asked;
 use crate::deletion::POLL;
 use crate::exception::is_passing;
-use crate::lock;
 use crate::nodes::Question;
 use crate::queues::Queues;
 use crate::server::stopped;
+use parking_lot::Mutex;
 use pass::{Unmoved, Work};
 use plimsoll_broker_core::api::{Receive, Seq};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::EventKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -75,12 +75,12 @@ impl DeadLetters {
     }
 
     fn letters(&self, name: &QueueName) -> Letters {
-        lock(&self.movers).get(name).map_or(Letters::Moved, |of| of.letters)
+        self.movers.lock().get(name).map_or(Letters::Moved, |of| of.letters)
     }
 
     /// What a queue's task does next. Without anything it must end.
     fn next(&self, name: &QueueName, unmoved: &mut Unmoved) -> Option<Work> {
-        let mut movers = lock(&self.movers);
+        let mut movers = self.movers.lock();
         let work = movers.get_mut(name)?.next.take();
         match work {
             Some(_) => {}
@@ -179,7 +179,10 @@ pub(crate) fn wake_all(queues: &Arc<Queues>) {
         Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
     });
     let is_led = |name: &QueueName| all.binary_search(name).is_ok() && queues.service.leads(name);
-    lock(&queues.dead_letters.movers)
+    queues
+        .dead_letters
+        .movers
+        .lock()
         .retain(|name, of| of.letters != Letters::Moved || is_led(name));
     all.iter().for_each(|name| wake(queues, name, Work { from: 0, retries: true }));
 }
@@ -188,7 +191,7 @@ fn wake(queues: &Arc<Queues>, name: &QueueName, work: Work) {
     if !queues.service.leads(name) || !queues.has_letters(name) {
         return;
     }
-    let mut movers = lock(&queues.dead_letters.movers);
+    let mut movers = queues.dead_letters.movers.lock();
     let mover = movers.entry(name.clone()).or_default();
     mover.next = Some(mover.next.map_or(work, |next| next.and(work)));
     if mover.letters == Letters::Moved {
@@ -212,7 +215,10 @@ fn run(
                     is_passing(&error).then_some(work.from)
                 });
             let letters = if waits_from.is_some() { Letters::Waiting } else { Letters::Moving };
-            lock(&queues.dead_letters.movers)
+            queues
+                .dead_letters
+                .movers
+                .lock()
                 .entry(name.clone())
                 .and_modify(|of| of.letters = letters);
             let Some(from) = waits_from else { continue };

@@ -5,14 +5,14 @@
 
 use crate::deletion::POLL;
 use crate::exception::is_passing;
-use crate::lock;
 use crate::nodes::{ANSWER_MAX, Question};
 use crate::queues::{Queues, Site};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use plimsoll_broker_core::name::QueueName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -95,14 +95,14 @@ pub(crate) struct Elections(Mutex<BTreeMap<QueueName, Arc<Election>>>);
 
 impl Elections {
     pub(crate) fn wake(&self, name: &QueueName) {
-        if let Some(election) = lock(&self.0).get(name) {
+        if let Some(election) = self.0.lock().get(name) {
             election.vacancy.notify_one();
         }
     }
 
     /// Without a candidate the election is over.
     fn first_or_end(&self, name: &QueueName) -> Option<Rank> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let first = all.get(name)?.state.borrow().candidates.front().copied();
         if first.is_none() {
             all.remove(name);
@@ -141,7 +141,7 @@ impl Drop for Candidate {
 impl Queues {
     pub(crate) fn nominate(self: &Arc<Self>, name: &QueueName) -> Candidate {
         let rank = (self.service.wall_ms(), self.node, self.next_id());
-        let mut all = lock(&self.elections.0);
+        let mut all = self.elections.0.lock();
         let election = all.entry(name.clone()).or_insert_with(|| {
             let election = Arc::default();
             tokio::spawn(Arc::clone(self).elect(name.clone(), Arc::clone(&election)));
@@ -156,7 +156,7 @@ impl Queues {
 
     pub(crate) fn standing(&self, name: &QueueName, counts_held: bool) -> Standing {
         let mut standing = Standing::default();
-        if let Some(election) = lock(&self.elections.0).get(name) {
+        if let Some(election) = self.elections.0.lock().get(name) {
             let state = election.state.borrow();
             standing.first = state.candidates.front().copied();
             standing.role = standing.first.map_or(Role::Waiting, |first| state.role_of(first));
@@ -165,7 +165,7 @@ impl Queues {
             standing.lent = memory.lent();
         } else if counts_held {
             standing.held =
-                self.all_links().iter().filter_map(|of| lock(&of.owed).get(name).copied()).sum();
+                self.all_links().iter().filter_map(|of| of.owed.lock().get(name).copied()).sum();
         }
         standing
     }

@@ -28,9 +28,3 @@ pub mod wire;
 mod workers;
 
 pub use server::{Listener, Server};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}

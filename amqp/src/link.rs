@@ -1,18 +1,19 @@
 //! What the channels of one connection share.
 
+use crate::closes;
 use crate::exception::{Exception, LOCKED, NOT_FOUND};
 use crate::output::Output;
 use crate::queues::Queues;
 use crate::wire::{self, Id};
 use crate::workers::Membership;
-use crate::{closes, lock};
+use parking_lot::Mutex;
 use plimsoll_broker_core::name::{BadName, QueueName};
 use plimsoll_broker_core::service::{AmqpConnection, Caller};
 use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -92,7 +93,7 @@ impl Link {
     }
 
     pub(crate) fn owes_acks(&self) -> bool {
-        !lock(&self.owed).is_empty()
+        !self.owed.lock().is_empty()
     }
 
     /// Waits until a channel holds its publisher off, or until none does.
@@ -101,7 +102,7 @@ impl Link {
     }
 
     pub(crate) fn is_blocked(&self) -> bool {
-        lock(&self.blocks).0 > 0
+        self.blocks.lock().0 > 0
     }
 
     /// Whether its publishes are about to be lost. A client that leaves without its confirm knows that it must publish again.
@@ -120,11 +121,11 @@ impl Link {
     /// The queues whose acks cannot arrive, because the socket is no longer read or the client awaits a reply.
     pub(crate) fn blocked_acks(&self, awaits_reply: bool) -> Vec<QueueName> {
         let are_blocked = awaits_reply || self.waiting.available_permits() == 0;
-        lock(&self.owed).keys().take_while(|_| are_blocked).cloned().collect()
+        self.owed.lock().keys().take_while(|_| are_blocked).cloned().collect()
     }
 
     pub(crate) fn shown(&self) -> AmqpConnection {
-        let blocks = lock(&self.blocks);
+        let blocks = self.blocks.lock();
         AmqpConnection {
             node: self.queues.node,
             client: self.client.to_string(),
@@ -142,7 +143,7 @@ impl Link {
     }
 
     pub(crate) fn delete_owned(self: &Arc<Self>) {
-        let names = std::mem::take(&mut *lock(&self.owned));
+        let names = std::mem::take(&mut *self.owned.lock());
         names
             .into_iter()
             .filter(|name| self.owns(name))
@@ -152,7 +153,7 @@ impl Link {
     /// Takes an exclusive queue over that has outlasted its owner, so that a client which comes back is not locked out.
     pub(crate) fn inherit(&self, name: &QueueName) {
         if self.queues.inherit(name, self.number) {
-            lock(&self.owned).insert(name.clone());
+            self.owned.lock().insert(name.clone());
         }
     }
 
@@ -239,7 +240,7 @@ impl Link {
     }
 
     pub(crate) fn block(self: &Arc<Self>, why: &str) -> Blocked {
-        let mut blocks = lock(&self.blocks);
+        let mut blocks = self.blocks.lock();
         *blocks = (blocks.0 + 1, why.to_owned());
         if blocks.0 == 1 && self.terms.takes_blocked {
             self.output.send(|out| drop(wire::method(out, 0, wire::CONNECTION_BLOCKED).short(why)));
@@ -250,14 +251,14 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        lock(&self.queues.links).remove(&self.number);
+        self.queues.links.lock().remove(&self.number);
         self.leave_workers();
     }
 }
 
 impl Drop for Blocked {
     fn drop(&mut self) {
-        let mut blocks = lock(&self.0.blocks);
+        let mut blocks = self.0.blocks.lock();
         blocks.0 -= 1;
         if blocks.0 == 0 && self.0.terms.takes_blocked {
             self.0.output.send(|out| drop(wire::method(out, 0, wire::CONNECTION_UNBLOCKED)));

@@ -1,9 +1,9 @@
 //! What tasks note about a queue while they run, for other tasks and other nodes to see.
 
-use crate::lock;
+use parking_lot::Mutex;
 use plimsoll_broker_core::name::QueueName;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -38,16 +38,16 @@ pub(crate) struct Marked {
 impl Marks {
     pub(crate) fn set(&self, name: &QueueName, mark: Mark) -> Marked {
         let key = (name.clone(), mark);
-        let count = Some(Arc::clone(lock(&self.0).entry(key.clone()).or_default()));
+        let count = Some(Arc::clone(self.0.lock().entry(key.clone()).or_default()));
         Marked { marks: self.clone(), key, count, since: Instant::now() }
     }
 
     pub(crate) fn has(&self, name: &QueueName, mark: Mark) -> bool {
-        lock(&self.0).contains_key(&(name.clone(), mark))
+        self.0.lock().contains_key(&(name.clone(), mark))
     }
 
     pub(crate) fn awaited_by(&self, name: &QueueName) -> Vec<QueueName> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let own = all.range((name.clone(), Mark::Closing)..).take_while(|((of, _), _)| of == name);
         own.filter_map(
             |((_, mark), _)| {
@@ -58,7 +58,7 @@ impl Marks {
     }
 
     pub(crate) fn clear(&self, name: &QueueName, mark: Mark) {
-        lock(&self.0).remove(&(name.clone(), mark));
+        self.0.lock().remove(&(name.clone(), mark));
     }
 }
 
@@ -68,7 +68,7 @@ impl Marked {
     }
 
     pub(crate) fn is_set(&self) -> bool {
-        lock(&self.marks.0).get(&self.key).map(Arc::as_ptr) == self.count.as_ref().map(Arc::as_ptr)
+        self.marks.0.lock().get(&self.key).map(Arc::as_ptr) == self.count.as_ref().map(Arc::as_ptr)
     }
 
     pub(crate) fn age(&self) -> Duration {
@@ -78,7 +78,7 @@ impl Marked {
 
 impl Drop for Marked {
     fn drop(&mut self) {
-        let mut all = lock(&self.marks.0);
+        let mut all = self.marks.0.lock();
         self.count = None;
         if all.get(&self.key).is_some_and(|count| Arc::strong_count(count) == 1) {
             all.remove(&self.key);

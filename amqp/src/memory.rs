@@ -2,16 +2,16 @@
 
 use crate::arguments::Asked;
 use crate::envelope::has_zero_ttl;
-use crate::lock;
 use crate::nodes::Settlement;
 use plimsoll_broker_core::api::{NewMessage, Overflow, PAYLOAD_CEILING, QueueConfig, Verb};
 use plimsoll_broker_core::service::{Dropped, Purpose, Service};
 use plimsoll_broker_core::share::{self, Pool, Taken, Tenant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout};
@@ -140,7 +140,7 @@ impl Memory {
 
     /// Without what has expired, or is above its length and has no consumer to take it.
     fn current(&self) -> MutexGuard<'_, State> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.service.note_dropped(Dropped::Expired, state.expire());
         while self.settings.overflow == Overflow::DropOldest
             && self.is_too_long(state.ready.len(), state.bytes)
@@ -165,7 +165,7 @@ impl Memory {
 
     pub(crate) fn end_turn(&self, turn: Turn, has_credit: bool) {
         if self.is_too_long(usize::MAX, u64::MAX) {
-            lock(&self.state).expected = has_credit.then(Instant::now);
+            self.state.lock().expected = has_credit.then(Instant::now);
         }
         drop(turn);
     }
@@ -252,7 +252,7 @@ impl Memory {
             let (message, receipt) = (item.message.clone(), next_id().to_string());
             bytes += message.size();
             all.push(Lent { message, deliveries: item.deliveries, receipt: receipt.clone() });
-            lock(&self.state).lent.insert(receipt, (item, Instant::now() + LEASE));
+            self.state.lock().lent.insert(receipt, (item, Instant::now() + LEASE));
         }
         if !all.is_empty() {
             // Those who wait must look at the leases from now on.
@@ -262,7 +262,7 @@ impl Memory {
     }
 
     pub(crate) fn settle(&self, settlement: Settlement, receipts: &[String]) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for receipt in receipts {
             let Some((item, _)) = state.lent.remove(receipt) else { continue };
             match settlement {
@@ -298,7 +298,7 @@ impl Memory {
 
     /// Puts a delivered message back in its old place.
     pub(crate) fn requeue(&self, item: Item) {
-        lock(&self.state).insert(item);
+        self.state.lock().insert(item);
         self.changed.notify_waiters();
     }
 
@@ -307,7 +307,7 @@ impl Memory {
     }
 
     pub(crate) fn is_deleted(&self) -> bool {
-        lock(&self.state).is_deleted
+        self.state.lock().is_deleted
     }
 
     /// Waits for messages, behind the consumers that wait already. None once the queue is deleted.
@@ -344,7 +344,7 @@ impl Memory {
             } else if self.len() > 0 {
                 return true;
             }
-            let has_leases = !lock(&self.state).lent.is_empty();
+            let has_leases = !self.state.lock().lent.is_empty();
             let _ = timeout(if has_leases { LEASE_CHECK } else { Duration::MAX }, changed).await;
         }
     }
@@ -365,7 +365,7 @@ impl Memory {
     }
 
     pub(crate) fn delete(&self) -> u64 {
-        lock(&self.state).is_deleted = true;
+        self.state.lock().is_deleted = true;
         self.changed.notify_waiters();
         self.purge(Dropped::QueueDeleted)
     }

@@ -1,16 +1,16 @@
 //! The bytes on their way to a client. All its channels append here, and one loop writes.
 
-use crate::lock;
 use crate::wire::{self, Kind};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use plimsoll_broker_core::api::PAYLOAD_CEILING;
 use plimsoll_broker_core::service::{Reservation, Upload};
 use plimsoll_broker_core::share::{Charge, MemoryAccount, Use};
 use std::io;
 use std::mem::take;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
@@ -101,7 +101,7 @@ impl Output {
         body: Option<Chunk>,
         is_last: bool,
     ) -> Option<u64> {
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = self.buffer.lock();
         if buffer.is_closed {
             return None;
         }
@@ -126,7 +126,7 @@ impl Output {
 
     /// Whether it takes frames, and at most so many bytes wait.
     pub(crate) fn is_below(&self, bytes: u64) -> bool {
-        let buffer = lock(&self.buffer);
+        let buffer = self.buffer.lock();
         !buffer.is_closed && buffer.total - *self.written.borrow() <= bytes
     }
 
@@ -141,7 +141,7 @@ impl Output {
     /// Waits until at most so many bytes wait, or it is closed.
     pub(crate) async fn drained(&self, bytes: u64) {
         let mut written = self.written.subscribe();
-        while !self.is_below(bytes) && !lock(&self.buffer).is_closed {
+        while !self.is_below(bytes) && !self.buffer.lock().is_closed {
             let _ = written.changed().await;
         }
     }
@@ -160,13 +160,13 @@ impl Output {
         let mut result = written.as_mut().now_or_never();
         while result.is_none() {
             result = Box::pin(timeout(TICKS_MAX * Upload::TICK, &mut written)).await.ok();
-            if result.is_none() && lock(&self.buffer).memory.account().has_too_many_unread() {
+            if result.is_none() && self.buffer.lock().memory.account().has_too_many_unread() {
                 let why =
                     "the client has not read its messages for 30 s, and others need their memory";
                 return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
             }
         }
-        let memory = &mut lock(&self.buffer).memory;
+        let memory = &mut self.buffer.lock().memory;
         memory.set(memory.bytes() - frames.len() as u64);
         result.unwrap_or(Ok(()))
     }
@@ -183,7 +183,7 @@ impl Output {
                 self.send(|out| drop(wire::frame(out, Kind::Heartbeat, 0)));
             }
             let (full, bytes, end, is_closed) = {
-                let mut buffer = lock(&self.buffer);
+                let mut buffer = self.buffer.lock();
                 (take(&mut buffer.full), take(&mut buffer.bytes), buffer.total, buffer.is_closed)
             };
             for chunk in full.into_iter().chain([Chunk::Frames(bytes)]) {

@@ -7,7 +7,6 @@ use crate::election::Elections;
 use crate::envelope::Envelope;
 use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, no_exchange};
 use crate::link::Link;
-use crate::lock;
 use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
 use crate::nodes::{Question, Usage};
@@ -16,6 +15,7 @@ use crate::wire::Value;
 use crate::workers::Workers;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use plimsoll_broker_core::api::{Band, Fault, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
@@ -24,7 +24,7 @@ use plimsoll_broker_core::share::{Oversize, Use};
 use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -154,7 +154,7 @@ impl Amqp for Queues {
     }
 
     fn consumers(&self) -> BTreeMap<QueueName, u64> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let consumed = entries.iter().filter(|(_, entry)| entry.consumers() > 0);
         consumed.map(|(name, entry)| (name.clone(), entry.consumers())).collect()
     }
@@ -230,7 +230,7 @@ impl Queues {
 
     pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
         // The last owner of a link takes this lock.
-        let links = Vec::from_iter(lock(&self.links).values().cloned());
+        let links = Vec::from_iter(self.links.lock().values().cloned());
         links.iter().filter_map(Weak::upgrade).collect()
     }
 
@@ -339,7 +339,7 @@ impl Queues {
     }
 
     pub(crate) fn usage_here(&self, name: &QueueName) -> Usage {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let entry = entries.get(name);
         let used = entry.and_then(|of| of.expiry.as_ref()).map_or(self.started, |(_, used)| *used);
         Usage {
@@ -363,7 +363,7 @@ impl Queues {
     }
 
     pub(crate) fn memory(&self, name: &QueueName) -> Option<Arc<Memory>> {
-        Some(Arc::clone(&lock(&self.entries).get(name)?.memory.as_ref()?.0))
+        Some(Arc::clone(&self.entries.lock().get(name)?.memory.as_ref()?.0))
     }
 
     /// Leaves one as it is that exists already. False if there are too many.
@@ -374,7 +374,7 @@ impl Queues {
         owner: Option<u64>,
         tenant: &Tenant,
     ) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.get(name).is_some_and(|entry| entry.memory.is_some()) {
             return true;
         }
@@ -393,12 +393,12 @@ impl Queues {
     }
 
     pub(crate) fn owner(&self, name: &QueueName) -> Option<u64> {
-        lock(&self.entries).get(name)?.owner
+        self.entries.lock().get(name)?.owner
     }
 
     /// Makes a stored queue exclusive before it is created, unless another connection was quicker.
     pub(crate) fn claim(&self, name: &QueueName, owner: u64) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(name.clone()).or_default();
         if entry.owner.is_none() {
             (entry.owner, entry.host) = (Some(owner), self.new_host());
@@ -406,7 +406,7 @@ impl Queues {
     }
 
     pub(crate) fn inherit(&self, name: &QueueName, owner: u64) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let is_ownerless = self.marks.has(name, Mark::Ownerless);
         if is_ownerless {
             self.marks.clear(name, Mark::Ownerless);
@@ -417,7 +417,8 @@ impl Queues {
 
     /// The cluster has flags of a queue now. If another node's declaration came first, this one's is dropped.
     pub(crate) fn note_recorded(&self, name: &QueueName) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .get_mut(name)
             .into_iter()
             .for_each(|of| of.is_recorded = of.host.is_some());
@@ -426,7 +427,7 @@ impl Queues {
 
     /// The cluster may have deleted a queue while it did not hear this node.
     pub(crate) fn drop_if_replaced(&self, name: &QueueName) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.get(name).is_some_and(|of| of.is_recorded && of.host != self.host(name)) {
             entries.remove(name);
         }
@@ -434,13 +435,14 @@ impl Queues {
 
     /// The same for all queues.
     pub(crate) fn drop_replaced(&self) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .retain(|name, entry| !entry.is_recorded || entry.host == self.host(name));
     }
 
     /// Says how many messages it had. None if there is no such queue in memory.
     pub(crate) fn delete_memory(&self, name: &QueueName) -> Option<u64> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let count = entries.get(name)?.memory.as_ref()?.0.delete();
         self.service.forget_queue(name, entries.remove(name)?.host);
         Some(count)
@@ -448,7 +450,7 @@ impl Queues {
 
     /// A stored queue was deleted.
     pub(crate) fn forget(&self, name: &QueueName) {
-        lock(&self.entries).remove(name);
+        self.entries.lock().remove(name);
     }
 
     /// Replaces the task that waits for a queue's expiry.
@@ -457,7 +459,7 @@ impl Queues {
         name: &QueueName,
         wait: impl Future<Output = ()> + Send + 'static,
     ) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let (used, expiry) = (Instant::now(), &mut entries.entry(name.clone()).or_default().expiry);
         expiry
             .replace((tokio::spawn(wait).abort_handle(), used))
@@ -467,7 +469,7 @@ impl Queues {
 
     /// That task calls this when it ends.
     pub(crate) fn end_expiry(&self, name: &QueueName) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(name) else { return };
         entry.expiry.take_if(|(task, _)| task.id() == tokio::task::id());
         if entry.is_unused() {
@@ -476,18 +478,19 @@ impl Queues {
     }
 
     pub(crate) fn lacks_expiry(&self, name: &QueueName) -> bool {
-        lock(&self.entries).get(name).is_none_or(|entry| entry.expiry.is_none())
+        self.entries.lock().get(name).is_none_or(|entry| entry.expiry.is_none())
     }
 
     pub(crate) fn note_remote_consumer(&self, name: &QueueName) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .get_mut(name)
             .into_iter()
             .for_each(|of| of.has_had_remote_consumer = true);
     }
 
     pub(crate) fn consumed_from_elsewhere(&self) -> Vec<QueueName> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         entries
             .iter()
             .filter(|(_, of)| of.has_had_remote_consumer)
@@ -515,7 +518,7 @@ impl Queues {
     }
 
     fn join_here(&self, name: &QueueName, is_exclusive: bool) -> Option<Place> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(name.clone()).or_default();
         (entry.consumers() == 0 || !is_exclusive && !entry.has_exclusive_consumer).then(|| {
             entry.has_exclusive_consumer = is_exclusive;
@@ -525,7 +528,7 @@ impl Queues {
 
     /// Says whether that was the last consumer on this node.
     pub(crate) fn vacate(&self, name: &QueueName, Place(place): Place) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.get(name).filter(|entry| Arc::ptr_eq(&entry.consumers, &place));
         drop(place);
         let was_last = entry.is_some_and(|entry| entry.consumers() == 0);

@@ -1,7 +1,6 @@
 //! Accepts connections.
 
 use crate::connection::{self, Accepted};
-use crate::lock;
 use crate::queues::Queues;
 use plimsoll_broker_core::service::Service;
 use plimsoll_broker_core::tls::Certificate;
@@ -81,7 +80,7 @@ impl Server {
                 for link in &links {
                     link.output.drained(0).await;
                 }
-                links.retain(|link| !lock(&link.owed).is_empty());
+                links.retain(|link| !link.owed.lock().is_empty());
             }
         };
         let _ = timeout(DRAIN_WAIT, settled).await;

@@ -2,8 +2,8 @@
 //! So all connections with a consumer's token and address count as that worker's, on any node.
 
 use crate::link::{Link, PATIENCE};
-use crate::lock;
 use crate::nodes::Question;
+use parking_lot::Mutex;
 use plimsoll_broker_core::api::Seq;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::{Caller, Error};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,8 +63,8 @@ impl Workers {
     /// What a worker consumes on this node. Also notes whether one of its publishes waits.
     pub(crate) fn find(&self, identity: Identity, waits: bool) -> Jobs {
         let mut found = Jobs::new();
-        for (_, consumed) in lock(&self.0).range(identity.connections()) {
-            let mut consumed = lock(consumed);
+        for (_, consumed) in self.0.lock().range(identity.connections()) {
+            let mut consumed = consumed.lock();
             consumed.waited = waits.then(Instant::now).or(consumed.waited);
             for (queue, jobs) in &consumed.jobs {
                 found.push((queue.clone(), jobs.iter().take(NAMED_MAX).copied().collect()));
@@ -90,7 +90,7 @@ impl Membership {
     }
 
     pub(crate) fn note_job(&self, queue: &QueueName, job: Seq, is_held: bool) {
-        match lock(&self.consumed).jobs.get_mut(queue) {
+        match self.consumed.lock().jobs.get_mut(queue) {
             Some(jobs) if is_held => _ = jobs.insert(job),
             Some(jobs) => _ = jobs.remove(&job),
             None => {}
@@ -98,16 +98,16 @@ impl Membership {
     }
 
     pub(crate) fn has_consumed(&self) -> bool {
-        !lock(&self.consumed).jobs.is_empty()
+        !self.consumed.lock().jobs.is_empty()
     }
 
     /// Whether its jobs may be waiting for a publish, on any connection.
     pub(crate) fn jobs_wait(&self) -> bool {
-        lock(&self.consumed).waited.is_some_and(|at| at.elapsed() < FOUND_FOR)
+        self.consumed.lock().waited.is_some_and(|at| at.elapsed() < FOUND_FOR)
     }
 
     fn has_found(&self, test: impl FnOnce(&BTreeSet<QueueName>) -> bool) -> bool {
-        let (searched, queues) = &*lock(&self.found);
+        let (searched, queues) = &*self.found.lock();
         searched.is_some_and(|at| at.elapsed() < FOUND_FOR) && test(queues)
     }
 }
@@ -119,11 +119,11 @@ impl Link {
         let is_temporary = service.topology(|topology| {
             topology.queue(queue).is_some_and(|flags| flags.exclusive || flags.auto_delete)
         });
-        if is_temporary || !service.has_queue(queue) || lock(consumed).jobs.contains_key(queue) {
+        if is_temporary || !service.has_queue(queue) || consumed.lock().jobs.contains_key(queue) {
             return;
         }
-        lock(&self.queues.workers.0).insert((*identity, self.number), Arc::clone(consumed));
-        let jobs = &mut lock(consumed).jobs;
+        self.queues.workers.0.lock().insert((*identity, self.number), Arc::clone(consumed));
+        let jobs = &mut consumed.lock().jobs;
         if jobs.len().is_power_of_two() {
             jobs.retain(|queue, _| service.has_queue(queue));
         }
@@ -138,13 +138,13 @@ impl Link {
     }
 
     pub(crate) fn leave_workers(&self) {
-        lock(&self.queues.workers.0).remove(&(self.worker.identity, self.number));
+        self.queues.workers.0.lock().remove(&(self.worker.identity, self.number));
     }
 
     /// As far as this node knows without a search.
     pub(crate) fn is_worker(&self) -> bool {
         let connections = self.worker.identity.connections();
-        let is_here = lock(&self.queues.workers.0).range(connections).next().is_some();
+        let is_here = self.queues.workers.0.lock().range(connections).next().is_some();
         is_here || self.owes_acks() || self.worker.has_found(|queues| !queues.is_empty())
     }
 
@@ -161,7 +161,7 @@ impl Link {
     /// Searches all nodes for its worker's consumers, because a publish has to wait. Gives nothing if it has just done so.
     pub(crate) async fn find_consumers(&self) -> Jobs {
         let (identity, waits) = (self.worker.identity, self.is_worker());
-        match &mut lock(&self.worker.found).0 {
+        match &mut self.worker.found.lock().0 {
             Some(searched) if searched.elapsed() < PATIENCE => return Jobs::new(),
             searched => *searched = Some(Instant::now()),
         }
@@ -172,7 +172,7 @@ impl Link {
                 self.queues.ask_all::<Jobs>(&any, || Question::Worker { identity, waits });
             jobs.extend(answers.await.into_iter().flatten());
         }
-        lock(&self.worker.found).1 = jobs.iter().map(|(queue, _)| queue.clone()).collect();
+        self.worker.found.lock().1 = jobs.iter().map(|(queue, _)| queue.clone()).collect();
         jobs
     }
 

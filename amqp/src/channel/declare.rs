@@ -7,7 +7,6 @@ use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
 use crate::link::Link;
-use crate::lock;
 use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
@@ -218,14 +217,14 @@ impl Channel {
                 "a broker has at most 100000 queues in memory, and each tenant gets only a share of that limit",
             ));
         }
-        lock(&self.link.owned).extend(owner.map(|_| name.clone()));
+        self.link.owned.lock().extend(owner.map(|_| name.clone()));
         Ok(())
     }
 
     /// Once an exclusive queue is gone, another connection may take its name.
     pub(super) fn disown(&self, name: &QueueName) {
         if !self.link.owns(name) {
-            lock(&self.link.owned).remove(name);
+            self.link.owned.lock().remove(name);
         }
     }
 
@@ -330,7 +329,7 @@ impl Channel {
             link.caller.check(Operation::Manage, Some(name))?;
             if flags.exclusive && !flags.in_memory {
                 queues.claim(name, link.number);
-                lock(&link.owned).insert(name.clone());
+                link.owned.lock().insert(name.clone());
             }
             if flags.in_memory {
                 self.create_memory(name, &flags)?;

@@ -2,7 +2,6 @@
 
 use super::{Channel, Done, RETRY, RETRY_MAX};
 use crate::exception::{Exception, PRECONDITION, is_passing};
-use crate::lock;
 use crate::memory::{Item, Memory};
 use crate::nodes::Settlement;
 use crate::wire::{Outcome, Tx};
@@ -143,7 +142,7 @@ impl Channel {
             self.link.worker.note_job(delivery.queue(), job, true);
         }
         if !delivery.no_ack {
-            *lock(&self.link.owed).entry(delivery.queue().clone()).or_default() += 1;
+            *self.link.owed.lock().entry(delivery.queue().clone()).or_default() += 1;
         }
         self.unacked.by_tag.insert(self.unacked.count, delivery);
         self.tick_later();
@@ -273,7 +272,7 @@ impl Channel {
 
     fn end_delivery(&mut self, delivery: Delivery, outcome: Outcome) {
         if !delivery.no_ack
-            && let Entry::Occupied(mut owed) = lock(&self.link.owed).entry(delivery.queue().clone())
+            && let Entry::Occupied(mut owed) = self.link.owed.lock().entry(delivery.queue().clone())
         {
             *owed.get_mut() -= 1;
             if *owed.get() == 0 {

@@ -2,13 +2,13 @@
 //! whole node needs, or be next in line for one.
 
 use super::Done;
-use crate::lock;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 
 #[derive(Default)]
@@ -22,13 +22,13 @@ pub(super) struct Work(Arc<Mutex<State>>);
 
 impl Work {
     pub(super) fn push(&self, work: BoxFuture<'static, Done>) {
-        lock(&self.0).running.push(work);
+        self.0.lock().running.push(work);
     }
 
     /// None if there is no work.
     pub(super) fn next(&self) -> impl Future<Output = Option<Done>> {
         poll_fn(|context| {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             match state.ended.pop_front() {
                 None => state.running.poll_next_unpin(context),
                 done => Poll::Ready(done),
@@ -42,7 +42,7 @@ impl Work {
         poll_fn(move |context| {
             let polled = step.as_mut().poll(context);
             if polled.is_pending() {
-                let mut state = lock(&self.0);
+                let mut state = self.0.lock();
                 while let Poll::Ready(Some(done)) = state.running.poll_next_unpin(context) {
                     state.ended.push_back(done);
                     // The step may be waiting for this.
