@@ -6,27 +6,25 @@ use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_IMPLEMENTED, PRECONDITION,
     RESOURCE_ERROR, UNEXPECTED_FRAME,
 };
-use crate::handshake;
-use crate::link::{Link, PATIENCE, WAITING_MAX};
+use crate::handshake::{self, Accepted};
+use crate::input::{Input, Io, SMALL_BODY};
+use crate::link::{Link, PATIENCE, Shared, WAITING_MAX};
 use crate::output::Output;
-use crate::queues::Queues;
-use crate::server::stopped;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::workers::Membership;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_MAX;
-use plimsoll_broker_core::service::{BudgetPart, Counted, Error, ErrorKind, Hold, Purpose, Upload};
+use plimsoll_broker_core::service::{BudgetPart, Error, ErrorKind, Hold, Purpose, Upload};
 use plimsoll_broker_core::share::{Taken, Use};
 use plimsoll_broker_core::tls::Certificate;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf};
+use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -45,61 +43,11 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const COMMAND_SIZE: usize = 256;
 /// The most bytes of messages that have begun on the channels and are not complete, beside large bodies.
 const INCOMPLETE_MAX: usize = 8 << 20;
-/// A smaller body counts as a part of its connection.
-const SMALL_BODY: usize = 8 << 10;
 /// About the memory of an idle channel, and how many a connection may always have.
 const CHANNEL: u64 = 10 << 10;
 const CHANNELS_MIN: usize = 4;
 /// Reading also stops while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 8 << 20;
-
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-pub(crate) type Io = Box<dyn Stream>;
-
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    pub(crate) client: SocketAddr,
-    pub(crate) is_loopback: bool,
-    pub(crate) is_reserved: bool,
-    pub(crate) counted: Counted,
-}
-
-/// Bytes that are read and not parsed yet.
-#[derive(Debug, Default)]
-pub(crate) struct Input {
-    pub(crate) bytes: BytesMut,
-    last_read: usize,
-    has_failed: bool,
-}
-
-impl Input {
-    /// The buffer follows the traffic, so an idle connection has a small one.
-    pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
-        let (mut size, mut read) = ((2 * self.last_read).clamp(512, 64 << 10), None);
-        if self.bytes.is_empty() {
-            if size > SMALL_BODY {
-                self.bytes = BytesMut::with_capacity(size);
-                read = from.read_buf(&mut self.bytes).now_or_never();
-            }
-            // The client may have sent its last message for hours.
-            if read.is_none() {
-                (self.bytes, size) = (BytesMut::new(), size.min(SMALL_BODY));
-            }
-        }
-        let read = match read {
-            Some(read) => read,
-            None => {
-                self.bytes.reserve(size);
-                from.read_buf(&mut self.bytes).await
-            }
-        };
-        self.last_read = read.inspect_err(|_| self.has_failed = true)?;
-        if self.last_read == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
-    }
-}
 
 /// What a channel's next frame must be.
 #[derive(Debug, Default)]
@@ -169,11 +117,12 @@ pub(crate) async fn serve(
     stream: TcpStream,
     tls: Option<Arc<Certificate>>,
     accepted: Accepted,
-    queues: Arc<Queues>,
+    shared: Arc<Shared>,
 ) {
+    let queues = Arc::clone(&shared.queues);
     let mut input = Input::default();
     let (seat, evicted) = queues.service.connections().enter(accepted.client.ip());
-    let refuse = |why: &str| queues.refusals.log(accepted.client, why);
+    let refuse = |why: &str| shared.refusals.log(accepted.client, why);
     let open = Box::pin(async {
         let mut io: Io = match tls {
             Some(tls) => {
@@ -182,22 +131,23 @@ pub(crate) async fn serve(
             }
             None => Box::new(stream),
         };
-        let opened = handshake::run(&mut io, &mut input, &queues, &accepted, &seat).await?;
+        let opened = handshake::run(&mut io, &mut input, &shared, &accepted, &seat).await?;
         Some((io, opened))
     });
     let opened = tokio::select! {
         opened = timeout(HANDSHAKE_MAX, open) => opened.map_err(|_| refuse("no login within 10 s")).ok().flatten(),
         Ok(()) = evicted => { refuse("the client has not logged in, and another connection needs its place"); None }
-        () = stopped(&queues.stopping) => None,
+        () = queues.stopped() => None,
     };
     let Some((io, (caller, terms))) = opened else { return };
     let link = Arc::new(Link {
         worker: Membership::new(&caller, accepted.client.ip()),
         tenant: caller.sharer().clone(),
-        number: queues.logins.fetch_add(1, Relaxed),
+        number: shared.logins.fetch_add(1, Relaxed),
         since_ms: queues.service.wall_ms(),
         channels: Default::default(),
         output: Output::new(queues.service.memory_account()),
+        shared,
         queues,
         caller,
         client: accepted.client,
@@ -213,7 +163,7 @@ pub(crate) async fn serve(
         owed: Default::default(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
     });
-    link.queues.links.lock().insert(link.number, Arc::downgrade(&link));
+    link.shared.links.insert(&link);
     let (from, to) = tokio::io::split(io);
     let mut connection = Connection {
         link: Arc::clone(&link),
@@ -276,7 +226,7 @@ async fn ended(link: &Link) -> Option<End> {
     let error = tokio::select! {
         biased;
         () = link.failed.notified() => return None,
-        () = stopped(&link.queues.stopping) => Error::stopping(),
+        () = link.queues.stopped() => Error::stopping(),
         error = link.caller.ended() => error,
     };
     let has_commands = link.is_blocked() || link.waiting.available_permits() < WAITING_MAX as usize;
@@ -593,7 +543,7 @@ impl Connection {
         // The budget counts whole KiB.
         let bytes = len.next_multiple_of(1_024) as u64;
         let usual = async {
-            let body = link.take(&link.queues.bodies, bytes).await;
+            let body = link.take(&link.shared.bodies, bytes).await;
 
             let (budget, mut hold, mut blocked) =
                 (link.queues.service.budget(), Hold::default(), None);

@@ -3,15 +3,14 @@
 //! A node first marks its candidate as claiming, and then asks the others for theirs. So of two that claim at once, at least one sees
 //! the other. A silent node cannot be asked, but its consumer is active only for a [`TERM`] after it last reached a majority.
 
-use crate::deletion::POLL;
 use crate::exception::is_passing;
-use crate::nodes::{ANSWER_MAX, Question};
-use crate::queues::{Queues, Site};
-use futures_util::future::join_all;
+use crate::nodes::Question;
+use crate::queues::{POLL, Queues, Site};
 use parking_lot::Mutex;
 use plimsoll_broker_core::name::QueueName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -90,27 +89,6 @@ impl Election {
     }
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Elections(Mutex<BTreeMap<QueueName, Arc<Election>>>);
-
-impl Elections {
-    pub(crate) fn wake(&self, name: &QueueName) {
-        if let Some(election) = self.0.lock().get(name) {
-            election.vacancy.notify_one();
-        }
-    }
-
-    /// Without a candidate the election is over.
-    fn first_or_end(&self, name: &QueueName) -> Option<Rank> {
-        let mut all = self.0.lock();
-        let first = all.get(name)?.state.borrow().candidates.front().copied();
-        if first.is_none() {
-            all.remove(name);
-        }
-        first
-    }
-}
-
 /// A consumer keeps its place until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Candidate(Arc<Election>, Rank);
@@ -138,10 +116,43 @@ impl Drop for Candidate {
     }
 }
 
-impl Queues {
+/// The connections of this node, as an election sees them.
+pub(crate) trait Holders: Debug + Send + Sync {
+    /// How many deliveries of a queue they have not settled.
+    fn held(&self, name: &QueueName) -> u64;
+}
+
+#[derive(Debug)]
+pub(crate) struct Elections {
+    queues: Arc<Queues>,
+    holders: Arc<dyn Holders>,
+    all: Mutex<BTreeMap<QueueName, Arc<Election>>>,
+}
+
+impl Elections {
+    pub(crate) fn new(queues: Arc<Queues>, holders: Arc<dyn Holders>) -> Self {
+        Self { queues, holders, all: Mutex::default() }
+    }
+
+    pub(crate) fn wake(&self, name: &QueueName) {
+        if let Some(election) = self.all.lock().get(name) {
+            election.vacancy.notify_one();
+        }
+    }
+
+    /// Without a candidate the election is over.
+    fn first_or_end(&self, name: &QueueName) -> Option<Rank> {
+        let mut all = self.all.lock();
+        let first = all.get(name)?.state.borrow().candidates.front().copied();
+        if first.is_none() {
+            all.remove(name);
+        }
+        first
+    }
+
     pub(crate) fn nominate(self: &Arc<Self>, name: &QueueName) -> Candidate {
-        let rank = (self.service.wall_ms(), self.node, self.next_id());
-        let mut all = self.elections.0.lock();
+        let rank = (self.queues.service.wall_ms(), self.queues.node, self.queues.next_id());
+        let mut all = self.all.lock();
         let election = all.entry(name.clone()).or_insert_with(|| {
             let election = Arc::default();
             tokio::spawn(Arc::clone(self).elect(name.clone(), Arc::clone(&election)));
@@ -156,34 +167,27 @@ impl Queues {
 
     pub(crate) fn standing(&self, name: &QueueName, counts_held: bool) -> Standing {
         let mut standing = Standing::default();
-        if let Some(election) = self.elections.0.lock().get(name) {
+        if let Some(election) = self.all.lock().get(name) {
             let state = election.state.borrow();
             standing.first = state.candidates.front().copied();
             standing.role = standing.first.map_or(Role::Waiting, |first| state.role_of(first));
         }
-        if let Some(memory) = self.memory(name) {
+        if let Some(memory) = self.queues.memory(name) {
             standing.lent = memory.lent();
         } else if counts_held {
-            standing.held =
-                self.all_links().iter().filter_map(|of| of.owed.lock().get(name).copied()).sum();
+            standing.held = self.holders.held(name);
         }
         standing
     }
 
     /// Of the other nodes. None for one that has not answered, and may have the active consumer.
     async fn standings(&self, name: &QueueName, counts_held: bool) -> Vec<Option<Standing>> {
-        let of_node = async |(node, silence): (u32, Option<Duration>)| {
-            if let Some(silence) = silence {
-                return (silence >= TERM).then(Standing::default);
-            }
-            let answer = self.ask(node, name, Question::Standing { counts_held });
-            timeout(ANSWER_MAX, answer).await.ok()?.ok()?
-        };
-        join_all(self.service.other_nodes().into_iter().map(of_node)).await
+        let if_silent = |silence| (silence >= TERM).then(Standing::default);
+        self.queues.nodes.ask_each(name, Question::Standing { counts_held }, if_silent).await
     }
 
     async fn elect(self: Arc<Self>, name: QueueName, election: Arc<Election>) {
-        while let Some(rank) = self.elections.first_or_end(&name) {
+        while let Some(rank) = self.first_or_end(&name) {
             let mut next_since = None;
             while election.state.borrow().candidates.front() == Some(&rank) {
                 let pause = if election.is_active(rank) {
@@ -205,9 +209,7 @@ impl Queues {
                 };
                 let _ = timeout(pause, election.vacancy.notified()).await;
             }
-            let tell =
-                |(node, _)| timeout(ANSWER_MAX, self.ask::<()>(node, &name, Question::Vacancy));
-            join_all(self.service.other_nodes().into_iter().map(tell)).await;
+            self.queues.nodes.ask_all::<()>(&name, Question::Vacancy).await;
         }
     }
 
@@ -217,10 +219,10 @@ impl Queues {
         let lent = others
             .map(|of| Some(of.filter(|of| !of.comes_before(rank))?.lent))
             .sum::<Option<u64>>()?;
-        match self.site(name) {
+        match self.queues.site(name) {
             Site::Here(memory) => Some(memory.lent()),
             Site::There(_) => Some(lent),
-            Site::Stored => match self.own.show(name).await {
+            Site::Stored => match self.queues.own.show(name).await {
                 Ok(shown) => Some(shown.view.summary.counts.in_flight),
                 // The consumer learns of a lasting error by its receive.
                 Err(error) => (!is_passing(&error)).then_some(0),
@@ -230,8 +232,8 @@ impl Queues {
 
     /// Leases that no open channel holds are on their way back. Waiting for them keeps the order of the messages.
     async fn claim_term(&self, name: &QueueName, election: &Election, rank: Rank, leases: u64) {
-        let until = self.node.map(|_| Instant::now() + TERM);
-        if self.service.catch_up().await.is_err() {
+        let until = self.queues.node.map(|_| Instant::now() + TERM);
+        if self.queues.service.catch_up().await.is_err() {
             return;
         }
         election.change(rank, (Role::Waiting, Role::Claiming), until);
@@ -248,11 +250,11 @@ impl Queues {
 
     /// Says when that is due again.
     async fn renew_term(&self, name: &QueueName, election: &Election, rank: Rank) -> Duration {
-        if self.node.is_none() {
+        if self.queues.node.is_none() {
             return Duration::MAX;
         }
         let until = Some(Instant::now() + TERM);
-        if self.service.catch_up().await.is_ok() {
+        if self.queues.service.catch_up().await.is_ok() {
             // There can be a rival if this node's clock has stood still.
             let has_rival = self
                 .standings(name, false)

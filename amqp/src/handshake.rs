@@ -1,17 +1,17 @@
 //! From the protocol header to `connection.open-ok`.
 
 use crate::celery;
-use crate::connection::{Accepted, Input, Io};
 use crate::exception::{
     ACCESS_REFUSED, COMMAND_INVALID, Exception, FORCED, FRAME_ERROR, NOT_ALLOWED, is_passing,
 };
-use crate::link::Terms;
-use crate::queues::Queues;
+use crate::input::{Input, Io};
+use crate::link::{Shared, Terms};
+use crate::vhost;
 use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
 use bytes::Bytes;
-use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::service::{Address, Caller, Credentials, Seat, Service};
+use plimsoll_broker_core::service::{Address, Caller, Counted, Credentials, Seat, Service};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,6 +22,14 @@ const FRAME_MAX: u32 = 128 << 10;
 const FIRST_FRAME_MAX: usize = 16 << 10;
 const CHANNEL_MAX: u16 = 2_047;
 const HEARTBEAT_SECONDS: u16 = 60;
+
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) client: SocketAddr,
+    pub(crate) is_loopback: bool,
+    pub(crate) is_reserved: bool,
+    pub(crate) counted: Counted,
+}
 
 /// Why a client is not let in.
 enum Refused {
@@ -70,23 +78,6 @@ fn credentials(mechanism: &str, response: Bytes) -> Option<(String, String)> {
         }
         _ => None,
     }
-}
-
-/// What a virtual host puts before names, if a token with the prefix `covered` has any use for it.
-pub(crate) fn prefix(vhost: &str, covered: &str) -> Result<String, Exception> {
-    let prefix = match vhost.strip_prefix('/').unwrap_or(vhost) {
-        "" => return Ok(String::new()),
-        name => format!("{name}/"),
-    };
-    if let Err(bad) = QueueName::new(&prefix) {
-        return Err(NOT_ALLOWED.because(format_args!("vhost {:?}: {}", bad.name, bad.reason)));
-    }
-    if !prefix.starts_with(covered) && !covered.starts_with(&prefix) {
-        let why =
-            format!("the token covers only names that begin with {covered:?}, not vhost {vhost:?}");
-        return Err(NOT_ALLOWED.because(why));
-    }
-    Ok(prefix)
 }
 
 async fn send(io: &mut Io, write: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
@@ -172,7 +163,8 @@ async fn negotiate(
     let terms = Terms {
         user,
         name: name.unwrap_or_default().chars().take(100).collect(),
-        prefix: prefix(&vhost, &caller.grant().prefix).map_err(|why| Refused::With(why, id))?,
+        prefix: vhost::prefix(&vhost, &caller.grant().prefix)
+            .map_err(|why| Refused::With(why, id))?,
         // Zero leaves the limit to the broker.
         frame_max: if frame_max == 0 { FRAME_MAX } else { frame_max.min(FRAME_MAX) } as usize,
         channel_max: if channel_max == 0 { CHANNEL_MAX } else { channel_max.min(CHANNEL_MAX) },
@@ -190,19 +182,19 @@ async fn negotiate(
 pub(crate) async fn run(
     io: &mut Io,
     input: &mut Input,
-    queues: &Queues,
+    shared: &Shared,
     accepted: &Accepted,
     seat: &Seat,
 ) -> Option<(Caller, Terms)> {
     let address = Address { client: accepted.client.ip(), is_loopback: accepted.is_loopback };
-    match negotiate(io, input, &queues.service, address, seat).await {
+    match negotiate(io, input, &shared.queues.service, address, seat).await {
         Ok(opened) => return Some(opened),
         Err(Refused::Gone) => {}
         Err(Refused::OtherProtocol) => {
-            queues.refusals.log(accepted.client, "the client does not speak AMQP 0-9-1")
+            shared.refusals.log(accepted.client, "the client does not speak AMQP 0-9-1")
         }
         Err(Refused::With(exception, cause)) => {
-            queues.refusals.log(accepted.client, &exception.text);
+            shared.refusals.log(accepted.client, &exception.text);
             send(io, |out| exception.write(out, 0, cause)).await.ok()?;
             // Unread bytes would reset the connection before the client has read why.
             while !matches!(next(io, input).await.ok()?.method, Method::CloseOk) {}

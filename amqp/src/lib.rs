@@ -1,19 +1,19 @@
 //! AMQP 0-9-1, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
 
+mod answers;
 mod arguments;
 mod celery;
 mod channel;
 mod closes;
 mod connection;
 mod dead_letters;
-mod deletion;
 mod election;
 mod envelope;
 mod exception;
 mod handshake;
 #[doc(hidden)]
 pub mod import;
-mod large;
+mod input;
 mod letter;
 mod lifetime;
 mod link;
@@ -23,6 +23,7 @@ mod nodes;
 mod output;
 mod queues;
 mod server;
+mod vhost;
 #[doc(hidden)]
 pub mod wire;
 mod workers;

@@ -2,7 +2,6 @@
 
 use crate::arguments::Asked;
 use crate::envelope::has_zero_ttl;
-use crate::nodes::Settlement;
 use plimsoll_broker_core::api::{NewMessage, Overflow, PAYLOAD_CEILING, QueueConfig, Verb};
 use plimsoll_broker_core::service::{Dropped, Purpose, Service};
 use plimsoll_broker_core::share::{self, Pool, Taken, Tenant};
@@ -39,6 +38,14 @@ pub(crate) struct Item {
     /// With a time to live of 0 it is only for a consumer, and only once.
     has_zero_ttl: bool,
     _memory: Taken,
+}
+
+/// What becomes of deliveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Settlement {
+    As(Verb),
+    /// They do not count as attempts, as when no client has got them.
+    Unsent,
 }
 
 /// A delivery to a consumer on another node.

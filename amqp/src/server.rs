@@ -1,7 +1,10 @@
-//! Accepts connections.
+//! Accepts connections, and follows the cluster.
 
-use crate::connection::{self, Accepted};
-use crate::queues::Queues;
+use crate::connection;
+use crate::exception::FORCED;
+use crate::handshake::Accepted;
+use crate::link::Shared;
+use crate::nodes::CUT_OFF_MAX;
 use plimsoll_broker_core::service::Service;
 use plimsoll_broker_core::tls::Certificate;
 use std::io;
@@ -10,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -18,6 +20,10 @@ use tokio::time::{sleep, timeout};
 const STOP_WAIT: Duration = Duration::from_secs(10);
 /// How long consumers have to settle their deliveries before that.
 const DRAIN_WAIT: Duration = Duration::from_secs(5);
+/// Between two looks at the cluster.
+const ROUND: Duration = Duration::from_secs(1);
+/// So often all queues of a cluster are looked at though nothing has changed, because a deletion may have failed.
+const ALL_EVERY: u32 = 60;
 
 /// An address that is taken until the last clone is dropped. Connections wait until it is served.
 #[derive(Clone, Debug)]
@@ -53,7 +59,7 @@ impl Listener {
 /// Serves AMQP until it is stopped.
 #[derive(Debug)]
 pub struct Server {
-    queues: Arc<Queues>,
+    shared: Arc<Shared>,
     listeners: JoinSet<()>,
 }
 
@@ -63,24 +69,36 @@ impl Server {
     pub fn start(listeners: Vec<Listener>, service: &Arc<Service>) -> Self {
         let ports = listeners.iter().map(|of| (of.address.port(), of.tls.clone()));
         service.set_amqp_ports(ports.collect());
-        let queues = Queues::start(service, !listeners.is_empty());
-        let listeners = listeners.into_iter().map(|of| accept(of, Arc::clone(&queues))).collect();
-        Self { queues, listeners }
+        let shared = Arc::new(Shared::new(service, !listeners.is_empty()));
+        service.set_amqp(Arc::<Shared>::downgrade(&shared));
+        if shared.queues.node.is_none() {
+            shared.lifetimes.adopt();
+        } else {
+            let shared = Arc::clone(&shared);
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = shared.queues.stopped() => {}
+                    () = follow(&shared) => {}
+                }
+            });
+        }
+        let serve = |listener| accept(listener, Arc::clone(&shared));
+        Self { listeners: listeners.into_iter().map(serve).collect(), shared }
     }
 
     /// Ends deliveries for good, and gives consumers up to 5 s to settle what they hold, because a close costs each of those
     /// messages an attempt. Call it before this server and that of HTTP stop.
     pub async fn drain(&self) {
-        self.queues.is_draining.store(true, Relaxed);
+        self.shared.is_draining.store(true, Relaxed);
         let settled = async {
-            let mut links = self.queues.all_links();
+            let mut links = self.shared.links.all();
             while !links.is_empty() {
                 // Also at first, for a delivery that is just being written.
                 sleep(Duration::from_millis(20)).await;
                 for link in &links {
                     link.output.drained(0).await;
                 }
-                links.retain(|link| !link.owed.lock().is_empty());
+                links.retain(|link| link.owes_acks());
             }
         };
         let _ = timeout(DRAIN_WAIT, settled).await;
@@ -88,22 +106,55 @@ impl Server {
 
     /// Closes all connections, and gives their unacknowledged messages back. Call it while the broker still runs.
     pub async fn stop(self) {
-        self.queues.is_draining.store(true, Relaxed);
-        self.queues.stopping.send_replace(true);
+        self.shared.is_draining.store(true, Relaxed);
+        self.shared.queues.stopping.send_replace(true);
         self.listeners.join_all().await;
     }
 }
 
-pub(crate) async fn stopped(stopping: &watch::Sender<bool>) {
-    let _ = stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+/// Follows the cluster until the server stops.
+async fn follow(shared: &Shared) {
+    let Shared { queues, dead_letters, lifetimes, links, .. } = shared;
+    let service = &queues.service;
+    let (mut seen, mut led, mut cut_off) = (None, Vec::new(), Duration::ZERO);
+    for round in (1..=ALL_EVERY).cycle() {
+        sleep(ROUND).await;
+        if let Err(error) = service.check_ready() {
+            // Other nodes are about to take its clients for gone.
+            cut_off += ROUND;
+            if cut_off >= CUT_OFF_MAX {
+                links.all().iter().for_each(|link| link.fail(&FORCED.because(&error), (0, 0)));
+            }
+            continue;
+        }
+        cut_off = Duration::ZERO;
+        queues.check_priorities().await;
+        let now = (service.topology_revision(), queues.nodes.living(), service.led_shards());
+        if round == ALL_EVERY || seen.as_ref() != Some(&now) {
+            lifetimes.adopt();
+        }
+        if now.2.iter().any(|shard| !led.contains(shard)) {
+            dead_letters.wake_all();
+        }
+        led.clone_from(&now.2);
+        seen = Some(now);
+        if round == ALL_EVERY {
+            // Their last consumer may have ended with its node.
+            for name in queues.consumed_from_elsewhere() {
+                let lifetimes = Arc::clone(lifetimes);
+                tokio::spawn(async move { lifetimes.auto_delete(&name, None).await });
+            }
+        }
+    }
 }
 
-async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>) {
+async fn accept(Listener { socket, address, tls }: Listener, shared: Arc<Shared>) {
+    let queues = &shared.queues;
     let (mut tasks, connections) = (JoinSet::new(), queues.service.connections());
     loop {
         let accepted = tokio::select! {
             biased;
-            () = stopped(&queues.stopping) => break,
+            () = queues.stopped() => break,
             Some(_) = tasks.join_next() => continue,
             accepted = socket.accept() => accepted,
         };
@@ -116,7 +167,7 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
         while !queues.service.memory_account().admits_connection(false)
             && !*queues.stopping.borrow()
         {
-            queues.refusals.log(client, "it waits until there is memory for another connection");
+            shared.refusals.log(client, "it waits until there is memory for another connection");
             sleep(Duration::from_secs(1)).await;
         }
         let (mut counted, count) = connections.count();
@@ -126,7 +177,7 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
             // Lets that connection close before more descriptors are taken.
             tokio::task::yield_now().await;
         } else if count > connections.max() {
-            queues.refusals.log(client, "too many connections are open (http.connections)");
+            shared.refusals.log(client, "too many connections are open (http.connections)");
             continue;
         }
         let accepted = Accepted {
@@ -136,7 +187,7 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
             counted,
         };
         let _ = stream.set_nodelay(true);
-        tasks.spawn(connection::serve(stream, tls.clone(), accepted, Arc::clone(&queues)));
+        tasks.spawn(connection::serve(stream, tls.clone(), accepted, Arc::clone(&shared)));
     }
     drop(socket);
     let _ = timeout(STOP_WAIT, async { while tasks.join_next().await.is_some() {} }).await;

@@ -15,7 +15,7 @@ use source::Source;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use tables::{BROKER, ENGINE, HTTP, House};
+use tables::{AMQP, BROKER, ENGINE, HTTP, House};
 
 const LINES_WARN: usize = 500;
 const LINES_MAX: usize = 700;
@@ -176,7 +176,7 @@ fn read_sources(dir: &Path) -> Vec<(String, String)> {
 
 #[test]
 fn rooms_keep_to_the_table() {
-    for house in [ENGINE, BROKER, HTTP] {
+    for house in [ENGINE, BROKER, AMQP, HTTP] {
         let dir = Path::new(house.dir).join("src");
         let sources = read_sources(&crate::repository().join(&dir));
         assert!(sources.len() > 10, "found only {} files", sources.len());
@@ -216,7 +216,7 @@ fn documented(text: &str, heading: &str) -> Vec<(String, Vec<String>)> {
 fn the_table_is_the_one_that_is_documented() {
     let path = crate::repository().join("docs/internals/modules.md");
     let text = std::fs::read_to_string(path).unwrap();
-    for house in [ENGINE, BROKER] {
+    for house in [ENGINE, BROKER, AMQP] {
         let rows = house.table.iter();
         let table = rows.map(|(room, row)| {
             (room.to_string(), row.iter().map(ToString::to_string).collect::<Vec<_>>())
@@ -238,11 +238,32 @@ fn in_a_ring<'a>(mut left: Vec<(&'a str, Vec<&str>)>) -> Vec<&'a str> {
 
 #[test]
 fn no_room_waits_on_another_that_waits_on_it() {
-    for house in [ENGINE, BROKER] {
+    for house in [ENGINE, BROKER, AMQP] {
         let room = |used: &&'static str| used.split("::").next().unwrap();
         let rows = house.table.iter().map(|(name, row)| (*name, row.iter().map(room).collect()));
         let ring = in_a_ring(rows.collect());
         assert!(ring.is_empty(), "these use each other in a ring: {ring:?}");
+    }
+}
+
+/// A call of a method needs no import, so a lower room could reach a higher one through a method of its own type.
+#[test]
+fn the_shared_types_of_amqp_have_their_methods_in_one_room() {
+    for (file, text) in read_sources(&crate::repository().join(AMQP.dir).join("src")) {
+        let source = Source::new(Path::new(&file), &text);
+        for (name, room) in [
+            ("Nodes", "nodes"),
+            ("Queues", "queues"),
+            ("DeadLetters", "dead_letters"),
+            ("Elections", "election"),
+            ("Lifetimes", "lifetime"),
+            ("Link", "link"),
+        ] {
+            assert!(
+                !source.implements(name) || source.module[0] == room,
+                "{file} implements {name}"
+            );
+        }
     }
 }
 

@@ -221,8 +221,11 @@ impl Source {
                     .map_or(Fetched::Deleted, |of| Fetched::Filled(Some(of)));
             }
             Site::There(node) => {
-                let lent =
-                    link.queues.ask(*node, &self.queue, Question::Receive { max, wait }).await;
+                let lent = link
+                    .queues
+                    .nodes
+                    .ask(*node, &self.queue, Question::Receive { max, wait })
+                    .await;
                 return lent.map_or_else(Fetched::Failed, |lent| {
                     lent.map_or(Fetched::Deleted, Fetched::Lent)
                 });
@@ -325,7 +328,8 @@ impl Channel {
         let place = link.queues.join(&source.queue, exclusive).await?;
         link.join_workers(&source.queue);
         link.note_celery_name(&queue);
-        source.candidate = is_single.then(|| Arc::new(link.queues.nominate(&source.queue)));
+        source.candidate =
+            is_single.then(|| Arc::new(link.shared.elections.nominate(&source.queue)));
         self.consumers.all.insert(
             id,
             Consumer {
@@ -408,7 +412,7 @@ impl Channel {
         if flags.auto_delete && Asked(&flags).dead_letters().is_some() {
             return self.consumers.parting.push((source.queue, place));
         }
-        self.link.queues.leave(&source.queue, place).await;
+        self.link.shared.lifetimes.leave(&source.queue, place).await;
         if self.consumers.replies.take_if(|(of, _)| *of == id).is_some() {
             self.link.queues.delete_memory(&source.queue);
         }
@@ -431,7 +435,7 @@ impl Channel {
         self.start_settles();
         while let Some(at) = self.next_parting().filter(|_| self.unacked.is_idle()) {
             let (queue, place) = self.consumers.parting.swap_remove(at);
-            self.link.queues.leave(&queue, place).await;
+            self.link.shared.lifetimes.leave(&queue, place).await;
             self.disown(&queue);
         }
     }
@@ -501,7 +505,7 @@ impl Channel {
         let Some(consumer) = self.consumers.all.get(&id) else { return Ok(()) };
         // Other consumers may have used the room since this one asked.
         let has_room = self.link.output.is_below(UNREAD_CEILING)
-            && !self.link.queues.is_draining.load(Relaxed);
+            && !self.link.shared.is_draining.load(Relaxed);
         let is_active = consumer.source.candidate.as_deref().is_none_or(Candidate::is_active);
         let credit = if has_room && is_active { self.consumers.credit(consumer) } else { 0 };
         let (tag, source) = (consumer.tag.clone(), consumer.source.clone());
@@ -543,12 +547,12 @@ impl Channel {
         if !no_ack {
             self.link.join_workers(&source.queue);
         }
-        self.link.queues.touch(&source.queue);
+        self.link.shared.lifetimes.touch(&source.queue);
         let mut ready = self.ready(&source.queue).await?;
         // Clients look for a dead letter right after their rejection.
         if let Some((queue, first)) =
             self.unacked.rejected.take_if(|(queue, _)| ready == 0 && *queue != source.queue)
-            && self.link.queues.await_letters(&queue, first).await
+            && self.link.shared.dead_letters.await_letters(&queue, first).await
         {
             ready = self.ready(&source.queue).await?;
         }

@@ -6,7 +6,7 @@ use crate::dead_letters::Letters;
 use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
-use crate::link::Link;
+use crate::link::{Link, Shared};
 use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
@@ -153,7 +153,7 @@ impl Channel {
             let name = self.queue_name(&destination)?;
             self.link.caller.check(Operation::Declare, Some(&name))?;
             // A queue that has ended with its node must not get the binding.
-            self.link.queues.exists(&name, false).await?;
+            self.link.shared.lifetimes.exists(&name, false).await?;
             Destination::Queue(name)
         };
         let modes = ["all", "any", "all-with-x", "any-with-x"].map(Some);
@@ -264,17 +264,18 @@ impl Channel {
         name: &QueueName,
         declare: &DeclareQueue,
     ) -> Result<(u64, u64), Exception> {
-        let queues = std::sync::Arc::clone(&self.link.queues);
+        let shared = std::sync::Arc::clone(&self.link.shared);
+        let Shared { queues, lifetimes, .. } = &*shared;
         let _awaited = queues.marks.set(name, Mark::Awaited);
-        queues.finish_closing(name).await;
+        lifetimes.finish_closing(name).await;
         match declare.passive {
             true => self.link.check_exists(name).await?,
             false => self.create_queue(name, declare).await?,
         }
-        let consumers = queues.keep(name, declare.passive).await.consumers;
+        let consumers = lifetimes.keep(name, declare.passive).await.consumers;
         let ready = self.ready(name).await?;
         // Its time begins with the reply.
-        queues.touch(name);
+        lifetimes.touch(name);
         Ok((ready, consumers))
     }
 
@@ -322,7 +323,7 @@ impl Channel {
         if flags.exclusive && link.caller.check(Operation::Manage, Some(name)).is_ok() {
             link.inherit(name);
         }
-        if !queues.exists(name, true).await? {
+        if !link.shared.lifetimes.exists(name, true).await? {
             if declare.name.starts_with("amq.") {
                 return Err(reserved(&declare.name));
             }
@@ -374,7 +375,7 @@ impl Channel {
         match self.link.queues.site(&name) {
             Site::Here(memory) => Ok(memory.purge(Dropped::Purged)),
             Site::There(node) => {
-                Ok(self.link.queues.ask(node, &name, Question::Purge).await?.unwrap_or(0))
+                Ok(self.link.queues.nodes.ask(node, &name, Question::Purge).await?.unwrap_or(0))
             }
             Site::Stored => Ok(self.link.caller.purge(&name, Purge::Waiting).await?.purged),
         }
@@ -406,11 +407,13 @@ impl Channel {
             self.disown(&name);
             return Ok(count);
         } else if let Site::There(node) = link.queues.site(&name) {
-            return Ok(link.queues.ask(node, &name, Question::Delete).await?.unwrap_or(0));
+            return Ok(link.queues.nodes.ask(node, &name, Question::Delete).await?.unwrap_or(0));
         }
         // Letters that a queue refuses do not hold it up, because a deletion must work on a full disk.
         let until = Instant::now() + RETRY_MAX;
-        while link.queues.pass_on(&name).await == Letters::Moving && Instant::now() < until {}
+        while link.shared.dead_letters.pass_on(&name).await == Letters::Moving
+            && Instant::now() < until
+        {}
         // Dead messages count while they wait for their exchange.
         let ignored = if link.queues.has_letters(&name) {
             Ignored::InFlight

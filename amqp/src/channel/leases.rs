@@ -3,8 +3,7 @@
 use super::settle::{Claim, Outbox, post};
 use super::{Channel, Done};
 use crate::exception::{Exception, PRECONDITION, is_passing};
-use crate::memory::LEASE;
-use crate::nodes::Settlement;
+use crate::memory::{LEASE, Settlement};
 use futures_util::future::join_all;
 use plimsoll_broker_core::api::Verb;
 use plimsoll_broker_core::name::ConsumerName;

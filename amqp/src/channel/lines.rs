@@ -1,12 +1,11 @@
 //! The copies of a channel's publishes. Each queue takes its own in order, a batch at a time. What is refused for now is tried again.
 
-use super::overflow::{self, DIVERTED, Overflowing};
+use super::overflow::{self, DIVERTED, Overflowing, PublishResult};
 use super::{Channel, Done};
 use crate::exception::{Exception, is_no_queue, is_passing};
 use crate::link::{Blocked, Link, PATIENCE};
 use crate::marks::{Mark, Marked};
 use crate::queues::{BEHIND, Target};
-use crate::server::stopped;
 use crate::workers::Role;
 use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage, PAYLOAD_CEILING};
 use plimsoll_broker_core::name::QueueName;
@@ -22,9 +21,6 @@ const FAILOVER_MAX: Duration = Duration::from_secs(60);
 pub(super) const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
 /// No more batches begin while so many bytes are under way.
 const UNDER_WAY_MAX: u64 = 8 << 20;
-
-/// False if the queue has refused the message for good, as its arguments ask.
-pub(super) type PublishResult = Result<bool, Error>;
 
 /// About the memory that a copy takes on its way to the disk.
 pub(super) fn copy_size(message: &NewMessage) -> u64 {
@@ -214,7 +210,7 @@ impl Channel {
                 match pause {
                     Duration::ZERO => {}
                     _ if privilege.is_last_chance => sleep(pause).await,
-                    _ => _ = Box::pin(timeout(pause, stopped(&link.queues.stopping))).await,
+                    _ => _ = Box::pin(timeout(pause, link.queues.stopped())).await,
                 }
                 let mut results = store(&link, &queue, messages, privilege, may_exceed).await;
                 if let Some(error) = results
@@ -317,7 +313,7 @@ impl Channel {
         }
         if again.is_empty() {
             if line.awaited.is_some() {
-                self.link.queues.touch(queue);
+                self.link.shared.lifetimes.touch(queue);
             }
             line = Line { copies: line.copies, ..Line::default() };
         }

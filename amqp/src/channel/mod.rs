@@ -77,7 +77,7 @@ impl Command {
 enum Done {
     /// There is memory for the copies of a publish.
     Admitted(Box<publish::Routed>, Taken),
-    Published(QueueName, Vec<lines::PublishResult>),
+    Published(QueueName, Vec<overflow::PublishResult>),
     /// A full queue, and the queues whose room its consumers wait for.
     Awaits(QueueName, Vec<QueueName>),
     Fetched(u64, Option<consume::Fetched>),
@@ -250,7 +250,7 @@ impl Channel {
             }
             let is_written = self.is_written();
             // A broker that stops delivers nothing, and must not call a queue empty.
-            let holds_gets = !self.is_ending && self.link.queues.is_draining.load(Relaxed);
+            let holds_gets = !self.is_ending && self.link.shared.is_draining.load(Relaxed);
             let must_wait = |next: &Command| {
                 !is_written && next.waits_for_writes() || holds_gets && next.is_get()
             };
@@ -278,7 +278,7 @@ impl Channel {
         self.hold_off_if_needed();
         self.start_settles();
         // Deliveries without acks would keep a commit waiting.
-        if !self.is_committing() && !self.link.queues.is_draining.load(Relaxed) {
+        if !self.is_committing() && !self.link.shared.is_draining.load(Relaxed) {
             self.start_fetches();
         }
     }

@@ -1,6 +1,5 @@
 //! Publishes that a queue refuses for its length, as `x-overflow` asks.
 
-use super::lines::PublishResult;
 use crate::arguments::Asked;
 use crate::letter::letter;
 use crate::link::{Link, PATIENCE};
@@ -15,6 +14,9 @@ use tokio::time::Instant;
 pub(super) const DIVERTED: &str = "diverted";
 /// A queue that has refused nothing for so long is waited for again.
 const REMEMBERED: Duration = Duration::from_secs(5);
+
+/// False if the queue has refused the message for good, as its arguments ask.
+pub(super) type PublishResult = Result<bool, Error>;
 
 /// The setting by which a queue is full.
 fn limit(error: &Error) -> Option<&str> {

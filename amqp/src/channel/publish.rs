@@ -231,7 +231,7 @@ impl Channel {
         let (bytes, routed) = (more * copy_size(&message), Routed { message, targets });
         if more == 0 {
             self.distribute(routed, None);
-        } else if let Some(memory) = link.queues.copies.try_take(&link.tenant, bytes) {
+        } else if let Some(memory) = link.shared.copies.try_take(&link.tenant, bytes) {
             self.distribute(routed, Some(memory));
         } else {
             let link = Arc::clone(link);
@@ -239,7 +239,7 @@ impl Channel {
             self.work.push(Box::pin(async move {
                 let memory = tokio::select! {
                     biased;
-                    memory = link.take(&link.queues.copies, bytes) => memory,
+                    memory = link.take(&link.shared.copies, bytes) => memory,
                     memory = link.take_as_worker(bytes) => memory,
                 };
                 Done::Admitted(Box::new(routed), memory)

@@ -2,8 +2,7 @@
 
 use super::{Channel, Done, RETRY, RETRY_MAX};
 use crate::exception::{Exception, PRECONDITION, is_passing};
-use crate::memory::{Item, Memory};
-use crate::nodes::Settlement;
+use crate::memory::{Item, Memory, Settlement};
 use crate::wire::{Outcome, Tx};
 use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Seq, Verb};

@@ -36,7 +36,7 @@ fn size(Routed { message, targets }: &Routed) -> u64 {
 }
 
 async fn take_memory(link: &Link, bytes: u64) -> Taken {
-    let pool = &link.queues.transactions;
+    let pool = &link.shared.transactions;
     loop {
         // The pool alone would let a tenant's first publish exceed its share.
         if pool.room(&link.tenant) >= bytes

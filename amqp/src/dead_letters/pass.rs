@@ -9,6 +9,7 @@ use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 const PAGE: usize = 256;
 const PAGE_BYTES: u64 = 1 << 20;
@@ -77,7 +78,7 @@ impl Unmoved {
 }
 
 struct Pass<'a> {
-    queues: &'a Arc<Queues>,
+    queues: &'a Queues,
     unmoved: &'a mut Unmoved,
     /// So many more stuck letters are tried.
     retries: usize,
@@ -91,7 +92,8 @@ struct Pass<'a> {
 
 /// Returns the first letter that waits for a queue.
 pub(super) async fn run(
-    queues: &Arc<Queues>,
+    queues: &Queues,
+    pages: &Semaphore,
     name: &QueueName,
     Work { mut from, retries }: Work,
     unmoved: &mut Unmoved,
@@ -111,7 +113,7 @@ pub(super) async fn run(
         waits: None,
     };
     while let Some(flags) = queues.flags(name).filter(|_| queues.service.leads(name)) {
-        let _page = queues.dead_letters.pages.acquire().await;
+        let _page = pages.acquire().await;
         let (page, _) =
             queues.own.dead(name, None, from.checked_sub(1).map(Seq), max).await?.result?;
         pass.unmoved.keep_only(from..=page.next.map_or(u64::MAX, |last| last.0), &page.dead);

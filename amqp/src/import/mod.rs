@@ -80,7 +80,7 @@ fn named(kind: &str, name: &str, vhost: &str) -> String {
 }
 
 fn prefix(vhost: &str) -> Result<String, String> {
-    crate::handshake::prefix(vhost, "").map_err(|why| why.text)
+    crate::vhost::prefix(vhost, "").map_err(|why| why.text)
 }
 
 fn full(vhost: &str, name: &str) -> Result<QueueName, String> {

@@ -1,22 +1,28 @@
-//! What the channels of one connection share.
+//! What the channels of one connection share, and what all connections do.
 
-use crate::closes;
+mod admit;
+mod worker;
+
+use crate::closes::{self, Refusals};
+use crate::dead_letters::DeadLetters;
+use crate::election::{Elections, Holders};
 use crate::exception::{Exception, LOCKED, NOT_FOUND};
+use crate::lifetime::Lifetimes;
 use crate::output::Output;
 use crate::queues::Queues;
 use crate::wire::{self, Id};
-use crate::workers::Membership;
+use crate::workers::{Membership, Workers};
 use parking_lot::Mutex;
 use plimsoll_broker_core::name::{BadName, QueueName};
-use plimsoll_broker_core::service::{AmqpConnection, Caller};
-use plimsoll_broker_core::share::{Pool, Taken, Tenant};
+use plimsoll_broker_core::service::{AmqpConnection, Caller, Service};
+use plimsoll_broker_core::share::{Oversize, Pool, Tenant, Use};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 /// After so long the client is told that it is blocked. A confirmed publish beyond a strict limit of its queue is nacked then.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
@@ -26,6 +32,81 @@ const LEFT_WAIT: Duration = Duration::from_secs(10);
 
 /// Reading stops while so many bytes of commands wait.
 pub(crate) const WAITING_MAX: u32 = 1 << 20;
+
+/// What all connections of this node share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) dead_letters: Arc<DeadLetters>,
+    pub(crate) elections: Arc<Elections>,
+    pub(crate) lifetimes: Arc<Lifetimes>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) logins: AtomicU64,
+    pub(crate) workers: Workers,
+    pub(crate) refusals: Refusals,
+    pub(crate) listens: bool,
+    /// The broker is about to stop, and delivers no more.
+    pub(crate) is_draining: AtomicBool,
+    /// The memory of publishes in transactions.
+    pub(crate) transactions: Arc<Pool>,
+    /// The bodies that are being read, or wait for the next pool.
+    pub(crate) arriving: Arc<Pool>,
+    /// The bytes of publishes that are not stored yet. They may wait for hours, so they leave a part of the budget to jobs that publish over HTTP or another node.
+    pub(crate) bodies: Arc<Pool>,
+    /// The bytes of copies, for publishes that go to several queues.
+    pub(crate) copies: Arc<Pool>,
+    /// The bytes of workers' publishes and copies that have found no other memory.
+    pub(crate) follow_ups: Arc<Pool>,
+}
+
+impl Shared {
+    pub(crate) fn new(service: &Arc<Service>, listens: bool) -> Self {
+        let (queues, links) = (Arc::new(Queues::new(service)), Arc::new(Links::default()));
+        let dead_letters = Arc::new(DeadLetters::new(Arc::clone(&queues)));
+        let (bytes, account) = (service.budget().max(), service.memory_account());
+        let pool = |bytes, oversize| account.pool(Use::Publishes, bytes, oversize);
+        Self {
+            elections: Arc::new(Elections::new(Arc::clone(&queues), links.clone())),
+            lifetimes: Arc::new(Lifetimes::new(Arc::clone(&queues), Arc::clone(&dead_letters))),
+            queues,
+            dead_letters,
+            links,
+            logins: Default::default(),
+            workers: Default::default(),
+            refusals: Default::default(),
+            listens,
+            is_draining: Default::default(),
+            // A tenant's share holds the largest message.
+            transactions: pool((bytes / 2).max(48 << 20), Oversize::Admitted),
+            arriving: pool(2 * bytes, Oversize::Admitted),
+            bodies: Pool::new((bytes / 4 * 3).max(4 << 20)),
+            copies: pool(bytes / 2, Oversize::Capped),
+            follow_ups: account.pool(Use::Workers, bytes / 8, Oversize::Capped),
+        }
+    }
+}
+
+/// All connections, numbered by their logins.
+#[derive(Debug, Default)]
+pub(crate) struct Links(Mutex<BTreeMap<u64, Weak<Link>>>);
+
+impl Links {
+    pub(crate) fn insert(&self, link: &Arc<Link>) {
+        self.0.lock().insert(link.number, Arc::downgrade(link));
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
+        // The last owner of a link takes this lock.
+        let links = Vec::from_iter(self.0.lock().values().cloned());
+        links.iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Holders for Links {
+    fn held(&self, name: &QueueName) -> u64 {
+        self.all().iter().filter_map(|link| link.owed.lock().get(name).copied()).sum()
+    }
+}
 
 /// What the handshake has settled.
 #[derive(Debug)]
@@ -49,6 +130,7 @@ pub(crate) struct Terms {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) number: u64,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) caller: Caller,
     pub(crate) tenant: Tenant,
@@ -58,7 +140,7 @@ pub(crate) struct Link {
     /// It has one of the places that are kept for those who do not publish.
     pub(crate) is_reserved: bool,
     pub(crate) since_ms: u64,
-    pub(crate) channels: AtomicU64,
+    pub(crate) channels: Arc<AtomicU64>,
     /// How many channels were closed to hold their publisher off, and still have publishes or the client's reply to wait for.
     pub(crate) holding_off: tokio::sync::watch::Sender<usize>,
     pub(crate) worker: Membership,
@@ -142,12 +224,12 @@ impl Link {
         self.queues.owner(name) == Some(self.number)
     }
 
-    pub(crate) fn delete_owned(self: &Arc<Self>) {
+    pub(crate) fn delete_owned(&self) {
         let names = std::mem::take(&mut *self.owned.lock());
         names
             .into_iter()
             .filter(|name| self.owns(name))
-            .for_each(|name| self.queues.release(name, Arc::downgrade(self)));
+            .for_each(|name| self.shared.lifetimes.release(name, Arc::downgrade(&self.channels)));
     }
 
     /// Takes an exclusive queue over that has outlasted its owner, so that a client which comes back is not locked out.
@@ -159,12 +241,12 @@ impl Link {
 
     /// Also if another node has only just declared it.
     pub(crate) async fn exists(&self, name: &QueueName) -> Result<bool, Exception> {
-        self.queues.finish_closing(name).await;
-        if self.queues.exists(name, false).await? {
+        self.shared.lifetimes.finish_closing(name).await;
+        if self.shared.lifetimes.exists(name, false).await? {
             return Ok(true);
         }
         self.queues.service.catch_up().await?;
-        Ok(self.queues.exists(name, false).await?)
+        Ok(self.shared.lifetimes.exists(name, false).await?)
     }
 
     /// Also that no other connection owns it.
@@ -197,35 +279,6 @@ impl Link {
         closes::log(self.client, self.vhost(), channel, why);
     }
 
-    /// Waits for memory for a publish.
-    pub(crate) async fn take(self: &Arc<Self>, pool: &Arc<Pool>, bytes: u64) -> Taken {
-        if let Ok(taken) = timeout(PATIENCE, pool.take(&self.tenant, bytes)).await {
-            return taken;
-        }
-        let _blocked = self.block(
-            "earlier publishes are still using the memory that this publish needs (http.body_budget)",
-        );
-        pool.take(&self.tenant, bytes).await
-    }
-
-    /// Waits until a body may be read. A worker needs no memory for that, because its acks may come behind the body.
-    pub(crate) async fn admit_body(self: &Arc<Self>, bytes: u64) -> Option<Taken> {
-        tokio::select! {
-            biased;
-            memory = self.take(&self.queues.arriving, bytes) => Some(memory),
-            _ = self.take_as_worker(0) => None,
-        }
-    }
-
-    /// Memory for a worker's publish, because publishers that wait for the worker may hold all other. Never ends for those.
-    pub(crate) async fn take_as_worker(&self, bytes: u64) -> Taken {
-        while !self.is_worker() {
-            sleep(PATIENCE).await;
-            Box::pin(self.find_consumers()).await;
-        }
-        self.queues.follow_ups.take(&self.tenant, bytes).await
-    }
-
     /// Closes the connection.
     pub(crate) fn fail(&self, exception: &Exception, cause: Id) {
         let mut was_open = false;
@@ -251,8 +304,8 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.queues.links.lock().remove(&self.number);
-        self.leave_workers();
+        self.shared.links.0.lock().remove(&self.number);
+        self.shared.workers.leave(self.worker.identity, self.number);
     }
 }
 

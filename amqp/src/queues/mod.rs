@@ -1,30 +1,23 @@
 //! What all connections know of queues: where they are, who owns them, and who consumes them.
 
+mod anywhere;
+
 use crate::arguments::Asked;
-use crate::closes::Refusals;
-use crate::dead_letters::DeadLetters;
-use crate::election::Elections;
 use crate::envelope::Envelope;
-use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, no_exchange};
-use crate::link::Link;
+use crate::exception::{Exception, PRECONDITION, no_exchange};
 use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
-use crate::nodes::{Question, Usage};
-use crate::server::stopped;
+use crate::nodes::{Nodes, Usage};
 use crate::wire::Value;
-use crate::workers::Workers;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use plimsoll_broker_core::api::{Band, Fault, Feature, NewMessage};
+use plimsoll_broker_core::api::{Band, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
-use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
-use plimsoll_broker_core::share::{Oversize, Use};
-use plimsoll_broker_core::share::{Pool, Taken, Tenant};
+use plimsoll_broker_core::service::{Caller, Service};
+use plimsoll_broker_core::share::{Oversize, Pool, Taken, Tenant, Use};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -34,6 +27,8 @@ use tokio::time::Instant;
 pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The reason of a refusal by a queue in memory whose consumers are behind.
 pub(crate) const BEHIND: &str = "queue_behind";
+/// Between two looks at work that another task is about to finish.
+pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// The most queues in memory.
 const IN_MEMORY_MAX: u64 = 100_000;
 
@@ -74,7 +69,7 @@ impl Drop for Entry {
     }
 }
 
-/// One consumer of a queue. Give it to [`Queues::leave`].
+/// One consumer of a queue. Give it to [`Lifetimes::leave`](crate::lifetime::Lifetimes::leave).
 #[derive(Debug)]
 pub(crate) struct Place(Arc<()>);
 
@@ -112,29 +107,8 @@ pub(crate) struct Queues {
     /// For what no client asks.
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
-    /// The broker is about to stop, and delivers no more.
-    pub(crate) is_draining: AtomicBool,
-    /// The memory of publishes in transactions.
-    pub(crate) transactions: Arc<Pool>,
-    pub(crate) dead_letters: DeadLetters,
-    pub(crate) elections: Elections,
+    pub(crate) nodes: Nodes,
     pub(crate) marks: Marks,
-    pub(crate) refusals: Refusals,
-    /// The bodies that are being read, or wait for the next pool.
-    pub(crate) arriving: Arc<Pool>,
-    /// The bytes of publishes that are not stored yet. They may wait for hours, so they leave a part of the budget to jobs that publish over HTTP or another node.
-    pub(crate) bodies: Arc<Pool>,
-    /// The bytes of copies, for publishes that go to several queues.
-    pub(crate) copies: Arc<Pool>,
-    /// The bytes of workers' publishes and copies that have found no other memory.
-    pub(crate) follow_ups: Arc<Pool>,
-    pub(crate) workers: Workers,
-    /// All connections, numbered by their logins.
-    pub(crate) links: Mutex<BTreeMap<u64, Weak<Link>>>,
-    pub(crate) logins: AtomicU64,
-    /// Held while the queues of nodes that have gone are removed.
-    pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
-    listens: bool,
     has_high_priorities: AtomicBool,
     started: Instant,
     ids: AtomicU64,
@@ -144,79 +118,37 @@ pub(crate) struct Queues {
     memory_queues: Arc<Pool>,
 }
 
-impl Amqp for Queues {
-    fn connections(&self) -> Vec<AmqpConnection> {
-        self.all_links().iter().map(|link| link.shown()).collect()
+impl Queues {
+    pub(crate) fn new(service: &Arc<Service>) -> Self {
+        let (bytes, account) = (service.budget().max(), service.memory_account());
+        Self {
+            service: Arc::clone(service),
+            node: service.node_number(),
+            own: service.own_caller(),
+            stopping: Default::default(),
+            nodes: Nodes(Arc::clone(service)),
+            marks: Default::default(),
+            has_high_priorities: service.node_number().is_none().into(),
+            started: Instant::now(),
+            ids: (service.wall_ms() * 1_000).into(),
+            entries: Default::default(),
+            memory_bytes: [
+                account.pool(Use::Publishes, bytes / 2, Oversize::Capped),
+                account.pool(Use::Workers, bytes / 32, Oversize::Capped),
+            ],
+            memory_queues: Pool::new(IN_MEMORY_MAX),
+        }
     }
 
-    fn listens(&self) -> bool {
-        self.listens
+    pub(crate) async fn stopped(&self) {
+        let _ = self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    fn consumers(&self) -> BTreeMap<QueueName, u64> {
+    /// The queues that have consumers on this node, and how many.
+    pub(crate) fn consumers(&self) -> BTreeMap<QueueName, u64> {
         let entries = self.entries.lock();
         let consumed = entries.iter().filter(|(_, entry)| entry.consumers() > 0);
         consumed.map(|(name, entry)| (name.clone(), entry.consumers())).collect()
-    }
-
-    fn answer(self: Arc<Self>, question: Bytes) -> BoxFuture<'static, std::io::Result<Vec<u8>>> {
-        Box::pin(async { Ok(self.reply(question).await?) })
-    }
-
-    fn adopt_queues(self: Arc<Self>) {
-        self.adopt();
-    }
-}
-
-impl Queues {
-    pub(crate) fn start(service: &Arc<Service>, listens: bool) -> Arc<Self> {
-        let bytes = service.budget().max();
-        let account = service.memory_account();
-        let pool = |bytes, oversize| account.pool(Use::Publishes, bytes, oversize);
-        let queues = Arc::new(Self {
-            service: Arc::clone(service),
-            node: service.node_number(),
-            removing: Default::default(),
-            listens,
-            started: Instant::now(),
-            ids: (service.wall_ms() * 1_000).into(),
-            own: service.own_caller(),
-            stopping: Default::default(),
-            is_draining: Default::default(),
-            // A tenant's share holds the largest message.
-            transactions: pool((bytes / 2).max(48 << 20), Oversize::Admitted),
-            dead_letters: Default::default(),
-            links: Default::default(),
-            logins: Default::default(),
-            entries: Default::default(),
-            memory_bytes: [
-                pool(bytes / 2, Oversize::Capped),
-                account.pool(Use::Workers, bytes / 32, Oversize::Capped),
-            ],
-            arriving: pool(2 * bytes, Oversize::Admitted),
-            bodies: Pool::new((bytes / 4 * 3).max(4 << 20)),
-            copies: pool(bytes / 2, Oversize::Capped),
-            follow_ups: account.pool(Use::Workers, bytes / 8, Oversize::Capped),
-            workers: Default::default(),
-            elections: Default::default(),
-            has_high_priorities: service.node_number().is_none().into(),
-            marks: Default::default(),
-            refusals: Default::default(),
-            memory_queues: Pool::new(IN_MEMORY_MAX),
-        });
-        service.set_amqp(Arc::<Self>::downgrade(&queues));
-        if queues.node.is_none() {
-            queues.adopt();
-            return queues;
-        }
-        let own = Arc::clone(&queues);
-        tokio::spawn(async move {
-            tokio::select! {
-                () = stopped(&own.stopping) => {}
-                () = Arc::clone(&own).follow() => {}
-            }
-        });
-        queues
     }
 
     /// Finds out whether all nodes know priorities above 10. Routing goes by the last answer.
@@ -226,12 +158,6 @@ impl Queues {
         {
             self.has_high_priorities.store(true, Relaxed);
         }
-    }
-
-    pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
-        // The last owner of a link takes this lock.
-        let links = Vec::from_iter(self.links.lock().values().cloned());
-        links.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// A number that this node has not given before, also in an earlier run.
@@ -279,65 +205,6 @@ impl Queues {
             }
     }
 
-    /// For each message, whether the queue has taken it. Only one in memory says no.
-    pub(crate) async fn store(
-        self: &Arc<Self>,
-        caller: &Caller,
-        name: &QueueName,
-        messages: Vec<NewMessage>,
-    ) -> Vec<Result<bool, Error>> {
-        let (count, mut site) = (messages.len(), self.site(name));
-        // Another node may only just have declared it.
-        if matches!(site, Site::Stored) && self.node.is_some() && !self.service.has_queue(name) {
-            if let Err(error) = self.service.catch_up().await {
-                return vec![Err(error); count];
-            }
-            site = self.site(name);
-        }
-        let taken = match site {
-            Site::Here(memory) => Ok(memory.push_all(messages, caller.may_exceed())),
-            Site::There(node) => {
-                let question =
-                    if caller.may_exceed() { Question::Exceed } else { Question::Publish };
-                self.store_there(node, name, question(messages)).await
-            }
-            Site::Stored => {
-                match caller.publish(&caller.bill(), name, messages, Hold::default()).await {
-                    Ok(results) => return results.into_iter().map(|of| of.map(|_| true)).collect(),
-                    Err(error) => Err(error),
-                }
-            }
-        };
-        let behind = || {
-            let why = format!(
-                "queue {:?} has used up its share of the memory, and waits for its consumers",
-                name.as_str()
-            );
-            let refusal = Some(Refusal { reason: BEHIND, retry_after: Duration::from_millis(50) });
-            Error { refusal, ..Fault::Unavailable(why.into()).into() }
-        };
-        taken.map_or_else(
-            |error| vec![Err(error); count],
-            |taken| taken.into_iter().map(|of| of.ok_or_else(behind)).collect(),
-        )
-    }
-
-    async fn store_there(
-        self: &Arc<Self>,
-        node: u32,
-        name: &QueueName,
-        publish: Question,
-    ) -> Result<Vec<Option<bool>>, Error> {
-        let host = self.host(name).filter(|host| host.node == node);
-        if let Some(taken) = self.ask(node, name, publish).await? {
-            return Ok(taken);
-        } else if let Some(host) = host {
-            // Or a node that has only paused would go on with a queue that lacks confirmed messages.
-            Box::pin(self.remove_orphan(name, host)).await?;
-        }
-        Err(Fault::NoQueue(name.clone()).into())
-    }
-
     pub(crate) fn usage_here(&self, name: &QueueName) -> Usage {
         let entries = self.entries.lock();
         let entry = entries.get(name);
@@ -360,6 +227,11 @@ impl Queues {
 
     pub(crate) fn flags(&self, name: &QueueName) -> Option<QueueFlags> {
         self.service.topology(|of| of.queue(name).cloned())
+    }
+
+    pub(crate) fn has_letters(&self, name: &QueueName) -> bool {
+        self.service
+            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
     }
 
     pub(crate) fn memory(&self, name: &QueueName) -> Option<Arc<Memory>> {
@@ -496,25 +368,6 @@ impl Queues {
             .filter(|(_, of)| of.has_had_remote_consumer)
             .map(|(name, _)| name.clone())
             .collect()
-    }
-
-    /// Of two consumers that join on different nodes at once, at least one sees the other.
-    pub(crate) async fn join(
-        &self,
-        name: &QueueName,
-        is_exclusive: bool,
-    ) -> Result<Place, Exception> {
-        let conflicts = |of: Usage| of.consumers > 0 && (is_exclusive || of.has_exclusive_consumer);
-        if let Some(place) = self.join_here(name, is_exclusive) {
-            if !conflicts(self.usage_elsewhere(name).await) {
-                return Ok(place);
-            }
-            self.vacate(name, place);
-        }
-        let name = name.as_str();
-        Err(ACCESS_REFUSED.because(format_args!(
-            "queue {name:?} already has a consumer, and an exclusive consumer must be the only one"
-        )))
     }
 
     fn join_here(&self, name: &QueueName, is_exclusive: bool) -> Option<Place> {

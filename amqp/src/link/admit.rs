@@ -1,12 +1,13 @@
-//! A large publish waits for disk space and memory before its body is read.
+//! A publish waits for memory before its body is read.
 
+use super::{Link, PATIENCE};
 use crate::envelope::Envelope;
 use crate::exception::{Exception, RESOURCE_ERROR};
-use crate::link::{Link, PATIENCE};
 use crate::queues::Site;
 use plimsoll_broker_core::api::FaultKind;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::{ErrorKind, Operation, Purpose, Reservation, Upload};
+use plimsoll_broker_core::share::{Pool, Taken};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,36 @@ use tokio::time::{sleep, timeout};
 const INTERLEAVED_WAIT: Duration = Duration::from_secs(10);
 
 impl Link {
-    /// Nothing is read from the connection meanwhile.
+    /// Waits for memory for a publish.
+    pub(crate) async fn take(self: &Arc<Self>, pool: &Arc<Pool>, bytes: u64) -> Taken {
+        if let Ok(taken) = timeout(PATIENCE, pool.take(&self.tenant, bytes)).await {
+            return taken;
+        }
+        let _blocked = self.block(
+            "earlier publishes are still using the memory that this publish needs (http.body_budget)",
+        );
+        pool.take(&self.tenant, bytes).await
+    }
+
+    /// Waits until a body may be read. A worker needs no memory for that, because its acks may come behind the body.
+    pub(crate) async fn admit_body(self: &Arc<Self>, bytes: u64) -> Option<Taken> {
+        tokio::select! {
+            biased;
+            memory = self.take(&self.shared.arriving, bytes) => Some(memory),
+            _ = self.take_as_worker(0) => None,
+        }
+    }
+
+    /// Memory for a worker's publish, because publishers that wait for the worker may hold all other. Never ends for those.
+    pub(crate) async fn take_as_worker(&self, bytes: u64) -> Taken {
+        while !self.is_worker() {
+            sleep(PATIENCE).await;
+            Box::pin(self.find_consumers()).await;
+        }
+        self.shared.follow_ups.take(&self.tenant, bytes).await
+    }
+
+    /// A large publish waits for disk space too. Nothing is read from the connection meanwhile.
     pub(crate) async fn admit_large(
         self: &Arc<Self>,
         envelope: &Envelope,

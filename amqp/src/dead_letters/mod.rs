@@ -4,11 +4,9 @@
 mod pass;
 
 use crate::arguments::Asked;
-use crate::deletion::POLL;
 use crate::exception::is_passing;
 use crate::nodes::Question;
-use crate::queues::Queues;
-use crate::server::stopped;
+use crate::queues::{POLL, Queues};
 use parking_lot::Mutex;
 use pass::{Unmoved, Work};
 use plimsoll_broker_core::api::{Receive, Seq};
@@ -49,26 +47,30 @@ struct Mover {
 
 #[derive(Debug)]
 pub(crate) struct DeadLetters {
+    queues: Arc<Queues>,
     watching: Once,
     movers: Mutex<BTreeMap<QueueName, Mover>>,
     pages: Semaphore,
 }
 
-impl Default for DeadLetters {
-    fn default() -> Self {
-        Self { watching: Once::new(), movers: Mutex::default(), pages: Semaphore::new(PAGES_MAX) }
-    }
-}
-
 impl DeadLetters {
+    pub(crate) fn new(queues: Arc<Queues>) -> Self {
+        Self {
+            queues,
+            watching: Once::new(),
+            movers: Mutex::default(),
+            pages: Semaphore::new(PAGES_MAX),
+        }
+    }
+
     /// Listens for deaths from now on. A broker without a dead-letter exchange never does.
-    pub(crate) fn watch(&self, queues: &Arc<Queues>) {
-        let queues = Arc::clone(queues);
+    pub(crate) fn watch(self: &Arc<Self>) {
         self.watching.call_once(|| {
+            let this = Arc::clone(self);
             tokio::spawn(async move {
                 tokio::select! {
-                    () = stopped(&queues.stopping) => {}
-                    () = listen(&queues) => {}
+                    () = this.queues.stopped() => {}
+                    () = this.listen() => {}
                 }
             });
         });
@@ -92,26 +94,25 @@ impl DeadLetters {
         }
         work
     }
-}
-
-impl Queues {
-    pub(crate) fn has_letters(&self, name: &QueueName) -> bool {
-        self.service
-            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
-    }
 
     /// Moves what is dead or has expired in a queue that is about to be deleted. Waits for that for about a second.
     pub(crate) async fn pass_on(self: &Arc<Self>, name: &QueueName) -> Letters {
-        if !self.has_letters(name) {
+        if !self.queues.has_letters(name) {
             return Letters::Moved;
-        } else if self.service.leads(name) {
+        } else if self.queues.service.leads(name) {
             return self.pass_on_here(name).await;
         }
-        let own = self.own.clone();
+        let own = self.queues.own.clone();
         let Some(leader) = own.show(name).await.ok().and_then(|_| own.forwarded_to()) else {
             return Letters::Waiting;
         };
-        self.ask(leader, name, Question::PassOn).await.ok().flatten().unwrap_or(Letters::Waiting)
+        self.queues
+            .nodes
+            .ask(leader, name, Question::PassOn)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(Letters::Waiting)
     }
 
     pub(crate) async fn pass_on_here(self: &Arc<Self>, name: &QueueName) -> Letters {
@@ -125,12 +126,12 @@ impl Queues {
                 concurrency: None,
             };
             let has_failed =
-                self.own.receive(name, ask, None).await.is_err_and(|of| is_passing(&of));
+                self.queues.own.receive(name, ask, None).await.is_err_and(|of| is_passing(&of));
             self.move_letters(name, 0).await;
-            if has_failed || !self.service.leads(name) {
+            if has_failed || !self.queues.service.leads(name) {
                 Letters::Waiting
             } else {
-                self.dead_letters.letters(name)
+                self.letters(name)
             }
         };
         timeout(AGAIN, moved).await.unwrap_or(Letters::Moving)
@@ -138,95 +139,81 @@ impl Queues {
 
     /// Waits for about a second for a queue's letters from this message on, if this node moves them. True if that has ended.
     pub(crate) async fn await_letters(self: &Arc<Self>, name: &QueueName, from: Seq) -> bool {
-        let is_mover = self.has_letters(name) && self.service.leads(name);
+        let is_mover = self.queues.has_letters(name) && self.queues.service.leads(name);
         is_mover && timeout(AGAIN, self.move_letters(name, from.0)).await.is_ok()
     }
 
     async fn move_letters(self: &Arc<Self>, name: &QueueName, from: u64) {
-        wake(self, name, Work { from, retries: false });
-        while self.dead_letters.letters(name) == Letters::Moving {
+        self.wake(name, Work { from, retries: false });
+        while self.letters(name) == Letters::Moving {
             sleep(POLL).await;
         }
     }
-}
 
-async fn listen(queues: &Arc<Queues>) {
-    loop {
-        let (listener, until) =
-            (queues.own.listen(&[EventKind::Dead], "").await, Instant::now() + ALL_EVERY);
-        wake_all(queues);
-        while let Ok(listener) = &listener
-            && let Ok(Ok(events)) = timeout_at(until, listener.next()).await
-        {
-            for event in events.iter().filter_map(|text| text.parse::<serde_json::Value>().ok()) {
-                if let Some(Ok(name)) = event["queue"].as_str().map(QueueName::new) {
-                    let from = event["id"].as_str().and_then(|id| id.parse().ok()).unwrap_or(0);
-                    wake(queues, &name, Work { from, retries: false });
+    async fn listen(self: &Arc<Self>) {
+        loop {
+            let (listener, until) =
+                (self.queues.own.listen(&[EventKind::Dead], "").await, Instant::now() + ALL_EVERY);
+            self.wake_all();
+            while let Ok(listener) = &listener
+                && let Ok(Ok(events)) = timeout_at(until, listener.next()).await
+            {
+                for event in events.iter().filter_map(|text| text.parse::<serde_json::Value>().ok())
+                {
+                    if let Some(Ok(name)) = event["queue"].as_str().map(QueueName::new) {
+                        let from = event["id"].as_str().and_then(|id| id.parse().ok()).unwrap_or(0);
+                        self.wake(&name, Work { from, retries: false });
+                    }
                 }
             }
+            if listener.is_err() {
+                sleep(Duration::from_secs(1)).await;
+            }
+            tokio::task::yield_now().await;
         }
-        if listener.is_err() {
-            sleep(Duration::from_secs(1)).await;
+    }
+
+    pub(crate) fn wake_all(self: &Arc<Self>) {
+        let all = self.queues.service.topology(|topology| {
+            let with_letters =
+                topology.queues().filter(|(_, flags)| Asked(flags).dead_letters().is_some());
+            Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
+        });
+        let is_led =
+            |name: &QueueName| all.binary_search(name).is_ok() && self.queues.service.leads(name);
+        self.movers.lock().retain(|name, mover| mover.letters != Letters::Moved || is_led(name));
+        all.iter().for_each(|name| self.wake(name, Work { from: 0, retries: true }));
+    }
+
+    fn wake(self: &Arc<Self>, name: &QueueName, work: Work) {
+        if !self.queues.service.leads(name) || !self.queues.has_letters(name) {
+            return;
         }
-        tokio::task::yield_now().await;
+        let mut movers = self.movers.lock();
+        let mover = movers.entry(name.clone()).or_default();
+        mover.next = Some(mover.next.map_or(work, |next| next.and(work)));
+        if mover.letters == Letters::Moved {
+            mover.letters = Letters::Moving;
+            tokio::spawn(Arc::clone(self).run(name.clone(), std::mem::take(&mut mover.unmoved)));
+        }
     }
-}
 
-pub(crate) fn wake_all(queues: &Arc<Queues>) {
-    let all = queues.service.topology(|topology| {
-        let with_letters =
-            topology.queues().filter(|(_, flags)| Asked(flags).dead_letters().is_some());
-        Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
-    });
-    let is_led = |name: &QueueName| all.binary_search(name).is_ok() && queues.service.leads(name);
-    queues
-        .dead_letters
-        .movers
-        .lock()
-        .retain(|name, of| of.letters != Letters::Moved || is_led(name));
-    all.iter().for_each(|name| wake(queues, name, Work { from: 0, retries: true }));
-}
-
-fn wake(queues: &Arc<Queues>, name: &QueueName, work: Work) {
-    if !queues.service.leads(name) || !queues.has_letters(name) {
-        return;
-    }
-    let mut movers = queues.dead_letters.movers.lock();
-    let mover = movers.entry(name.clone()).or_default();
-    mover.next = Some(mover.next.map_or(work, |next| next.and(work)));
-    if mover.letters == Letters::Moved {
-        mover.letters = Letters::Moving;
-        tokio::spawn(run(Arc::clone(queues), name.clone(), std::mem::take(&mut mover.unmoved)));
-    }
-}
-
-/// Boxed, because moving letters can lead to the deletion of another queue, and so here.
-fn run(
-    queues: Arc<Queues>,
-    name: QueueName,
-    mut unmoved: Unmoved,
-) -> futures_util::future::BoxFuture<'static, ()> {
-    Box::pin(async move {
-        while let Some(work) = queues.dead_letters.next(&name, &mut unmoved) {
+    async fn run(self: Arc<Self>, name: QueueName, mut unmoved: Unmoved) {
+        while let Some(work) = self.next(&name, &mut unmoved) {
             let begun = Instant::now();
-            let waits_from =
-                pass::run(&queues, &name, work, &mut unmoved).await.unwrap_or_else(|error| {
-                    tracing::debug!(queue = %name, %error, "dead letters cannot be moved yet");
-                    is_passing(&error).then_some(work.from)
-                });
+            let passed = pass::run(&self.queues, &self.pages, &name, work, &mut unmoved).await;
+            let waits_from = passed.unwrap_or_else(|error| {
+                tracing::debug!(queue = %name, %error, "dead letters cannot be moved yet");
+                is_passing(&error).then_some(work.from)
+            });
             let letters = if waits_from.is_some() { Letters::Waiting } else { Letters::Moving };
-            queues
-                .dead_letters
-                .movers
-                .lock()
-                .entry(name.clone())
-                .and_modify(|of| of.letters = letters);
+            self.movers.lock().entry(name.clone()).and_modify(|mover| mover.letters = letters);
             let Some(from) = waits_from else { continue };
             tokio::select! {
                 () = sleep((5 * begun.elapsed()).clamp(AGAIN, 5 * AGAIN)) => {}
-                () = stopped(&queues.stopping) => return,
+                () = self.queues.stopped() => return,
             }
-            wake(&queues, &name, Work { from, retries: false });
+            self.wake(&name, Work { from, retries: false });
         }
-    })
+    }
 }
