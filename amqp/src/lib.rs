@@ -1,4 +1,6 @@
 //! AMQP 0-9-1, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
+//!
+//! This crate is internal to the program `plimsoll`. Any release may change its API.
 
 mod answers;
 mod arguments;

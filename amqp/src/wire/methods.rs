@@ -9,18 +9,18 @@ pub type Id = (u16, u16);
 pub const CONNECTION_START: Id = (10, 10);
 pub const CONNECTION_TUNE: Id = (10, 30);
 pub const CONNECTION_CLOSE: Id = (10, 50);
-pub const CONNECTION_BLOCKED: Id = (10, 60);
-pub const CONNECTION_UNBLOCKED: Id = (10, 61);
-pub const CHANNEL_CLOSE: Id = (20, 40);
-pub const CANCEL: Id = (60, 30);
+pub(crate) const CONNECTION_BLOCKED: Id = (10, 60);
+pub(crate) const CONNECTION_UNBLOCKED: Id = (10, 61);
+pub(crate) const CHANNEL_CLOSE: Id = (20, 40);
+pub(crate) const CANCEL: Id = (60, 30);
 pub const PUBLISH: Id = (60, 40);
-pub const RETURN: Id = (60, 50);
+pub(crate) const RETURN: Id = (60, 50);
 pub const DELIVER: Id = (60, 60);
-pub const GET_OK: Id = (60, 71);
-pub const GET_EMPTY: Id = (60, 72);
+pub(crate) const GET_OK: Id = (60, 71);
+pub(crate) const GET_EMPTY: Id = (60, 72);
 pub const ACK: Id = (60, 80);
 pub const NACK: Id = (60, 120);
-pub const COMMIT: Id = (90, 20);
+pub(crate) const COMMIT: Id = (90, 20);
 
 /// The method that answers this one.
 pub const fn reply_to(id: Id) -> Id {
@@ -31,56 +31,56 @@ pub const fn reply_to(id: Id) -> Id {
 }
 
 #[derive(Clone, Debug)]
-pub struct DeclareExchange {
-    pub name: String,
-    pub kind: String,
-    pub passive: bool,
-    pub durable: bool,
-    pub auto_delete: bool,
-    pub internal: bool,
-    pub arguments: Table,
+pub(crate) struct DeclareExchange {
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) passive: bool,
+    pub(crate) durable: bool,
+    pub(crate) auto_delete: bool,
+    pub(crate) internal: bool,
+    pub(crate) arguments: Table,
 }
 
 #[derive(Clone, Debug)]
-pub struct DeclareQueue {
-    pub name: String,
-    pub passive: bool,
-    pub durable: bool,
-    pub exclusive: bool,
-    pub auto_delete: bool,
-    pub arguments: Table,
+pub(crate) struct DeclareQueue {
+    pub(crate) name: String,
+    pub(crate) passive: bool,
+    pub(crate) durable: bool,
+    pub(crate) exclusive: bool,
+    pub(crate) auto_delete: bool,
+    pub(crate) arguments: Table,
 }
 
 /// Any of the four methods that bind and unbind.
 #[derive(Clone, Debug)]
-pub struct Bind {
-    pub is_bound: bool,
-    pub to_exchange: bool,
-    pub destination: String,
-    pub source: String,
-    pub key: String,
-    pub arguments: Table,
+pub(crate) struct Bind {
+    pub(crate) is_bound: bool,
+    pub(crate) to_exchange: bool,
+    pub(crate) destination: String,
+    pub(crate) source: String,
+    pub(crate) key: String,
+    pub(crate) arguments: Table,
 }
 
 #[derive(Clone, Debug)]
-pub struct Consume {
-    pub queue: String,
-    pub tag: String,
-    pub no_ack: bool,
-    pub exclusive: bool,
-    pub arguments: Table,
+pub(crate) struct Consume {
+    pub(crate) queue: String,
+    pub(crate) tag: String,
+    pub(crate) no_ack: bool,
+    pub(crate) exclusive: bool,
+    pub(crate) arguments: Table,
 }
 
 #[derive(Clone, Debug)]
-pub struct Publish {
-    pub exchange: String,
-    pub key: String,
-    pub mandatory: bool,
+pub(crate) struct Publish {
+    pub(crate) exchange: String,
+    pub(crate) key: String,
+    pub(crate) mandatory: bool,
 }
 
 /// What a client says of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Ack,
     Requeue,
     Reject,
@@ -88,14 +88,14 @@ pub enum Outcome {
 
 /// The methods of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tx {
+pub(crate) enum Tx {
     Select,
     Commit,
     Rollback,
 }
 
 #[derive(Clone, Debug)]
-pub enum Method {
+pub(crate) enum Method {
     StartOk {
         properties: Table,
         mechanism: String,
@@ -177,15 +177,15 @@ impl Method {
 
 /// A method frame.
 #[derive(Clone, Debug)]
-pub struct Request {
-    pub id: Id,
-    pub method: Method,
+pub(crate) struct Request {
+    pub(crate) id: Id,
+    pub(crate) method: Method,
     /// The client expects no reply.
-    pub no_wait: bool,
+    pub(crate) no_wait: bool,
 }
 
 impl Request {
-    pub fn parse(payload: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn parse(payload: Bytes) -> Result<Self, Malformed> {
         let mut from = Reader(payload);
         let id = (from.u16()?, from.u16()?);
         if matches!(id, (40 | 50, _) | (60, 20 | 40 | 70)) {

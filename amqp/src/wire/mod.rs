@@ -7,14 +7,14 @@ mod table;
 mod tests;
 
 pub use methods::*;
-pub use properties::{Properties, Property};
+pub(crate) use properties::{Properties, Property};
 pub use table::{Table, Value};
 
 use bytes::{Buf, Bytes, BytesMut};
 
 pub const PROTOCOL: &[u8; 8] = b"AMQP\0\0\x09\x01";
 /// Type, channel and length in front, and the end marker.
-pub const OVERHEAD: usize = 8;
+pub(crate) const OVERHEAD: usize = 8;
 const END: u8 = 0xce;
 const PART_MIN: usize = 4 << 10;
 const BASIC: u16 = 60;
@@ -66,7 +66,10 @@ impl Frame {
     /// After [`Self::take`] has found none: takes what has come of a large body frame, so that it need not move to a larger buffer.
     /// The rest stays as a shorter frame, with at least one byte: no message is complete before its end marker is checked.
     /// `missing` gives the bytes that the message of a channel lacks. A longer frame stays whole, to be refused.
-    pub fn take_part(from: &mut BytesMut, missing: impl FnOnce(u16) -> usize) -> Option<Self> {
+    pub(crate) fn take_part(
+        from: &mut BytesMut,
+        missing: impl FnOnce(u16) -> usize,
+    ) -> Option<Self> {
         let mut head =
             from.get(1..7).filter(|_| from[0] == Kind::Body as u8 && from.len() >= PART_MIN)?;
         let (channel, len, taken) = (head.get_u16(), head.get_u32(), from.len() - OVERHEAD);
@@ -85,7 +88,7 @@ impl Frame {
 pub struct Reader(pub Bytes);
 
 impl Reader {
-    pub fn bytes(&mut self, len: usize) -> Result<Bytes, Malformed> {
+    pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, Malformed> {
         let short = Malformed("a field is longer than its frame");
         (len <= self.0.len()).then(|| self.0.split_to(len)).ok_or(short)
     }
@@ -96,11 +99,11 @@ impl Reader {
         Ok(bytes)
     }
 
-    pub fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
         self.array().map(u8::from_be_bytes)
     }
 
-    pub fn u16(&mut self) -> Result<u16, Malformed> {
+    pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
         self.array().map(u16::from_be_bytes)
     }
 
@@ -121,21 +124,21 @@ impl Reader {
         self.u8().and_then(|len| self.bytes(len.into()))
     }
 
-    pub fn long(&mut self) -> Result<Bytes, Malformed> {
+    pub(crate) fn long(&mut self) -> Result<Bytes, Malformed> {
         self.u32().and_then(|len| self.bytes(len as usize))
     }
 
-    pub fn text(&mut self) -> Result<String, Malformed> {
+    pub(crate) fn text(&mut self) -> Result<String, Malformed> {
         String::from_utf8(self.short()?.to_vec()).map_err(|_| Malformed("a name is not UTF-8"))
     }
 
-    pub fn table(&mut self) -> Result<Table, Malformed> {
+    pub(crate) fn table(&mut self) -> Result<Table, Malformed> {
         Table::parse(self.long()?)
     }
 }
 
 /// The size of the body and the properties, from a content header.
-pub fn content_header(payload: Bytes) -> Result<(u64, Properties), Malformed> {
+pub(crate) fn content_header(payload: Bytes) -> Result<(u64, Properties), Malformed> {
     let mut from = Reader(payload);
     let (class, _weight, size) = (from.u16()?, from.u16()?, from.u64()?);
     if class != BASIC {
@@ -167,7 +170,7 @@ pub struct Writer<'a> {
     start: usize,
 }
 
-pub fn frame(out: &mut Vec<u8>, kind: Kind, channel: u16) -> Writer<'_> {
+pub(crate) fn frame(out: &mut Vec<u8>, kind: Kind, channel: u16) -> Writer<'_> {
     out.push(kind as u8);
     out.extend(channel.to_be_bytes());
     out.extend([0; 4]);
@@ -184,11 +187,11 @@ pub fn content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], 
     put_body(out, channel, body, frame_max);
 }
 
-pub fn put_header(out: &mut Vec<u8>, channel: u16, properties: &[u8], len: usize) {
+pub(crate) fn put_header(out: &mut Vec<u8>, channel: u16, properties: &[u8], len: usize) {
     frame(out, Kind::Header, channel).u16(BASIC).u16(0).u64(len as u64).raw(properties);
 }
 
-pub fn put_body(out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: usize) {
+pub(crate) fn put_body(out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: usize) {
     out.reserve(body.len() + body.len().div_ceil(frame_max - OVERHEAD) * OVERHEAD);
     for part in body.chunks(frame_max - OVERHEAD) {
         frame(out, Kind::Body, channel).raw(part);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 /// Those that the broker reads or sets, by their position.
 #[derive(Clone, Copy, Debug)]
-pub enum Property {
+pub(crate) enum Property {
     ContentType = 0,
     DeliveryMode = 3,
     Priority = 4,
@@ -28,14 +28,14 @@ const fn fixed_size(at: usize) -> Option<usize> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Properties {
-    pub headers: Option<Table>,
+pub(crate) struct Properties {
+    pub(crate) headers: Option<Table>,
     others: [Option<Bytes>; COUNT],
 }
 
 impl Properties {
     /// Reads the flags and the list.
-    pub fn parse(bytes: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn parse(bytes: Bytes) -> Result<Self, Malformed> {
         let (mut from, mut all) = (Reader(bytes), Self::default());
         let flags = from.u16()?;
         for at in (0..COUNT).filter(|at| flags & 0x8000 >> at != 0) {
@@ -49,7 +49,7 @@ impl Properties {
         is_whole.then_some(all).ok_or(Malformed("a message has unknown properties"))
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let is_set =
             |at: &usize| self.others[*at].is_some() || *at == HEADERS && self.headers.is_some();
         out.extend((0..COUNT).filter(is_set).map(|at| 0x8000_u16 >> at).sum::<u16>().to_be_bytes());
@@ -63,19 +63,19 @@ impl Properties {
         }
     }
 
-    pub fn get(&self, property: Property) -> Option<&[u8]> {
+    pub(crate) fn get(&self, property: Property) -> Option<&[u8]> {
         self.others[property as usize].as_deref()
     }
 
-    pub fn text(&self, property: Property) -> Option<&str> {
+    pub(crate) fn text(&self, property: Property) -> Option<&str> {
         std::str::from_utf8(self.get(property)?).ok()
     }
 
-    pub fn set(&mut self, property: Property, value: Option<&[u8]>) {
+    pub(crate) fn set(&mut self, property: Property, value: Option<&[u8]>) {
         self.others[property as usize] = value.map(Bytes::copy_from_slice);
     }
 
-    pub fn header(&self, name: &str) -> Option<&super::Value> {
+    pub(crate) fn header(&self, name: &str) -> Option<&super::Value> {
         self.headers.as_ref()?.get(name)
     }
 }

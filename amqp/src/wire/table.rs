@@ -13,7 +13,7 @@ pub struct Value(Bytes);
 
 /// Names and values, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Table(pub Vec<(Bytes, Value)>);
+pub struct Table(pub(crate) Vec<(Bytes, Value)>);
 
 fn value(from: &mut Reader, depth: usize) -> Result<Value, Malformed> {
     let all = from.0.clone();
@@ -60,15 +60,15 @@ impl Value {
         Self([&b"l"[..], &number.to_be_bytes()].concat().into())
     }
 
-    pub fn timestamp(seconds: u64) -> Self {
+    pub(crate) fn timestamp(seconds: u64) -> Self {
         Self([&b"T"[..], &seconds.to_be_bytes()].concat().into())
     }
 
-    pub fn array(items: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn array(items: impl IntoIterator<Item = Self>) -> Self {
         Self::sized(b'A', &Vec::from_iter(items.into_iter().flat_map(|item| item.0)))
     }
 
-    pub fn table(table: &Table) -> Self {
+    pub(crate) fn table(table: &Table) -> Self {
         Self::sized(b'F', &table.encode())
     }
 
@@ -76,12 +76,12 @@ impl Value {
         letters.contains(&self.0[0]).then(|| self.0.slice(5..))
     }
 
-    pub fn as_text(&self) -> Option<&str> {
+    pub(crate) fn as_text(&self) -> Option<&str> {
         std::str::from_utf8(matches!(self.0[0], b'S' | b'x').then(|| &self.0[5..])?).ok()
     }
 
     /// A whole number of any width.
-    pub fn as_integer(&self) -> Option<i64> {
+    pub(crate) fn as_integer(&self) -> Option<i64> {
         let digits = &self.0[1..];
         let sign = match self.0[0] {
             b'B' | b'u' | b'i' => 0,
@@ -99,17 +99,17 @@ impl Value {
         }
     }
 
-    pub fn as_array(&self) -> Option<Vec<Self>> {
+    pub(crate) fn as_array(&self) -> Option<Vec<Self>> {
         let mut from = Reader(self.inner(b"A")?);
         Some(std::iter::from_fn(|| value(&mut from, 1).ok()).collect())
     }
 
-    pub fn as_table(&self) -> Option<Table> {
+    pub(crate) fn as_table(&self) -> Option<Table> {
         Table::parse(self.inner(b"F")?).ok()
     }
 
     /// For comparing. Numbers of the same value are equal, whatever their types.
-    pub fn json(&self) -> Json {
+    pub(crate) fn json(&self) -> Json {
         let number = |number: f64| {
             number.to_string().parse::<i64>().map_or_else(|_| json!(number), Json::from)
         };
@@ -132,7 +132,7 @@ impl Value {
 }
 
 impl Table {
-    pub fn parse(bytes: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn parse(bytes: Bytes) -> Result<Self, Malformed> {
         let (mut from, mut fields) = (Reader(bytes), Vec::new());
         while !from.0.is_empty() {
             fields.push((from.short()?, value(&mut from, 1)?));
@@ -154,20 +154,20 @@ impl Table {
         out
     }
 
-    pub fn get(&self, name: &str) -> Option<&Value> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Value> {
         self.0.iter().find(|(of, _)| of == name).map(|(_, value)| value)
     }
 
-    pub fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         self.0.retain(|(of, _)| of != name);
     }
 
-    pub fn set(&mut self, name: &str, value: Value) {
+    pub(crate) fn set(&mut self, name: &str, value: Value) {
         self.remove(name);
         self.0.push((Bytes::copy_from_slice(name.as_bytes()), value));
     }
 
-    pub fn json(&self) -> std::collections::BTreeMap<String, Json> {
+    pub(crate) fn json(&self) -> std::collections::BTreeMap<String, Json> {
         let field =
             |(name, value): &(Bytes, Value)| (String::from_utf8_lossy(name).into(), value.json());
         self.0.iter().map(field).collect()
