@@ -220,7 +220,7 @@ pub(super) const BROKER: House = House {
 
 /// The crate for HTTP. The compiler keeps it from the rate ledger and the routes to other nodes, which are private in the core.
 pub(super) const HTTP: House = House {
-    dir: "broker",
+    dir: "broker/http",
     heading: "",
     table: &[("http", &[])],
     open_to_all: &["plimsoll_broker_core"],
