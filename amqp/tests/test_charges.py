@@ -41,7 +41,7 @@ class Charges(Case):
 
     def test_every_method_has_a_row(self):
         source = (Path(__file__).parents[1] / "src/wire/methods.rs").read_text()
-        methods = re.findall(r"^    ([A-Z]\w+)", source.split("pub enum Method {")[1].split("\n}")[0], re.MULTILINE)
+        methods = re.findall(r"^    ([A-Z]\w+)", source.split(" enum Method {")[1].split("\n}")[0], re.MULTILINE)
         self.assertCountEqual(methods, " ".join([*METHODS.values(), NOT_PUBLISHING, "Ignored Unsupported"]).split())
         self.assertLessEqual(set(METHODS), set(dir(self)))
 
