@@ -1,30 +1,23 @@
 //! What all connections know of queues: where they are, who owns them, and who consumes them.
 
+mod anywhere;
+
 use crate::arguments::Asked;
-use crate::closes::Refusals;
-use crate::dead_letters::DeadLetters;
-use crate::election::Elections;
 use crate::envelope::Envelope;
-use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, no_exchange};
-use crate::link::Link;
-use crate::lock;
+use crate::exception::{Exception, PRECONDITION, no_exchange};
 use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
-use crate::nodes::{Question, Usage};
-use crate::server::stopped;
+use crate::nodes::{Nodes, Usage};
 use crate::wire::Value;
-use crate::workers::Workers;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use plimsoll_broker_core::api::{Band, Fault, Feature, NewMessage};
+use parking_lot::Mutex;
+use plimsoll_broker_core::api::{Band, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
-use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
-use plimsoll_broker_core::share::{Oversize, Use};
-use plimsoll_broker_core::share::{Pool, Taken, Tenant};
+use plimsoll_broker_core::service::{Caller, Service};
+use plimsoll_broker_core::share::{Oversize, Pool, Taken, Tenant, Use};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -34,6 +27,8 @@ use tokio::time::Instant;
 pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The reason of a refusal by a queue in memory whose consumers are behind.
 pub(crate) const BEHIND: &str = "queue_behind";
+/// Between two looks at work that another task is about to finish.
+pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// The most queues in memory.
 const IN_MEMORY_MAX: u64 = 100_000;
 
@@ -74,7 +69,7 @@ impl Drop for Entry {
     }
 }
 
-/// One consumer of a queue. Give it to [`Queues::leave`].
+/// One consumer of a queue. Give it to [`Lifetimes::leave`](crate::lifetime::Lifetimes::leave).
 #[derive(Debug)]
 pub(crate) struct Place(Arc<()>);
 
@@ -112,30 +107,8 @@ pub(crate) struct Queues {
     /// For what no client asks.
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
-    /// The broker is about to stop, and delivers no more.
-    pub(crate) is_draining: AtomicBool,
-    /// The memory of publishes in transactions.
-    pub(crate) transactions: Arc<Pool>,
-    pub(crate) dead_letters: DeadLetters,
-    pub(crate) elections: Elections,
+    pub(crate) nodes: Nodes,
     pub(crate) marks: Marks,
-    pub(crate) refusals: Refusals,
-    /// The bodies that are being read, or wait for the next pool.
-    pub(crate) arriving: Arc<Pool>,
-    /// The bytes of publishes that are not stored yet. They may wait for hours, so they leave a part of the budget to jobs that publish over HTTP or another node.
-    pub(crate) bodies: Arc<Pool>,
-    /// The bytes of copies, for publishes that go to several queues.
-    pub(crate) copies: Arc<Pool>,
-    /// The bytes of workers' publishes and copies that have found no other memory.
-    pub(crate) follow_ups: Arc<Pool>,
-    pub(crate) workers: Workers,
-    /// All connections, numbered by their logins.
-    pub(crate) links: Mutex<BTreeMap<u64, Weak<Link>>>,
-    pub(crate) logins: AtomicU64,
-    /// Held while the queues of nodes that have gone are removed.
-    pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
-    listens: bool,
-    is_upgraded: AtomicBool,
     has_high_priorities: AtomicBool,
     started: Instant,
     ids: AtomicU64,
@@ -145,99 +118,46 @@ pub(crate) struct Queues {
     memory_queues: Arc<Pool>,
 }
 
-impl Amqp for Queues {
-    fn connections(&self) -> Vec<AmqpConnection> {
-        self.all_links().iter().map(|link| link.shown()).collect()
+impl Queues {
+    pub(crate) fn new(service: &Arc<Service>) -> Self {
+        let (bytes, account) = (service.budget().max(), service.memory_account());
+        Self {
+            service: Arc::clone(service),
+            node: service.node_number(),
+            own: service.own_caller(),
+            stopping: Default::default(),
+            nodes: Nodes(Arc::clone(service)),
+            marks: Default::default(),
+            has_high_priorities: service.node_number().is_none().into(),
+            started: Instant::now(),
+            ids: (service.wall_ms() * 1_000).into(),
+            entries: Default::default(),
+            memory_bytes: [
+                account.pool(Use::Publishes, bytes / 2, Oversize::Capped),
+                account.pool(Use::Workers, bytes / 32, Oversize::Capped),
+            ],
+            memory_queues: Pool::new(IN_MEMORY_MAX),
+        }
     }
 
-    fn listens(&self) -> bool {
-        self.listens
+    pub(crate) async fn stopped(&self) {
+        let _ = self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    fn consumers(&self) -> BTreeMap<QueueName, u64> {
-        let entries = lock(&self.entries);
+    /// The queues that have consumers on this node, and how many.
+    pub(crate) fn consumers(&self) -> BTreeMap<QueueName, u64> {
+        let entries = self.entries.lock();
         let consumed = entries.iter().filter(|(_, entry)| entry.consumers() > 0);
         consumed.map(|(name, entry)| (name.clone(), entry.consumers())).collect()
     }
 
-    fn answer(self: Arc<Self>, question: Bytes) -> BoxFuture<'static, std::io::Result<Vec<u8>>> {
-        Box::pin(async { Ok(self.reply(question).await?) })
-    }
-
-    fn adopt_queues(self: Arc<Self>) {
-        self.adopt();
-    }
-}
-
-impl Queues {
-    pub(crate) fn start(service: &Arc<Service>, listens: bool) -> Arc<Self> {
-        let bytes = service.budget().max();
-        let account = service.memory_account();
-        let pool = |bytes, oversize| account.pool(Use::Publishes, bytes, oversize);
-        let queues = Arc::new(Self {
-            service: Arc::clone(service),
-            node: service.node_number(),
-            removing: Default::default(),
-            listens,
-            started: Instant::now(),
-            ids: (service.wall_ms() * 1_000).into(),
-            own: service.own_caller(),
-            stopping: Default::default(),
-            is_draining: Default::default(),
-            // A tenant's share holds the largest message.
-            transactions: pool((bytes / 2).max(48 << 20), Oversize::Admitted),
-            dead_letters: Default::default(),
-            links: Default::default(),
-            logins: Default::default(),
-            entries: Default::default(),
-            memory_bytes: [
-                pool(bytes / 2, Oversize::Capped),
-                account.pool(Use::Workers, bytes / 32, Oversize::Capped),
-            ],
-            arriving: pool(2 * bytes, Oversize::Admitted),
-            bodies: Pool::new((bytes / 4 * 3).max(4 << 20)),
-            copies: pool(bytes / 2, Oversize::Capped),
-            follow_ups: account.pool(Use::Workers, bytes / 8, Oversize::Capped),
-            workers: Default::default(),
-            elections: Default::default(),
-            is_upgraded: service.node_number().is_none().into(),
-            has_high_priorities: service.node_number().is_none().into(),
-            marks: Default::default(),
-            refusals: Default::default(),
-            memory_queues: Pool::new(IN_MEMORY_MAX),
-        });
-        service.set_amqp(Arc::<Self>::downgrade(&queues));
-        if queues.node.is_none() {
-            queues.adopt();
-            return queues;
+    /// Finds out whether all nodes know priorities above 10. Routing goes by the last answer.
+    pub(crate) async fn check_priorities(&self) {
+        if !self.has_high_priorities.load(Relaxed)
+            && Box::pin(self.service.has(Feature::HighPriorities)).await
+        {
+            self.has_high_priorities.store(true, Relaxed);
         }
-        let own = Arc::clone(&queues);
-        tokio::spawn(async move {
-            tokio::select! {
-                () = stopped(&own.stopping) => {}
-                () = Arc::clone(&own).follow() => {}
-            }
-        });
-        queues
-    }
-
-    /// False while its cluster has a node of an earlier version. Routing goes by the last answer.
-    pub(crate) async fn is_upgraded(&self) -> bool {
-        for (has, feature) in [
-            (&self.is_upgraded, Feature::AmqpArguments),
-            (&self.has_high_priorities, Feature::HighPriorities),
-        ] {
-            if !has.load(Relaxed) && Box::pin(self.service.has(feature)).await {
-                has.store(true, Relaxed);
-            }
-        }
-        self.is_upgraded.load(Relaxed)
-    }
-
-    pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
-        // The last owner of a link takes this lock.
-        let links = Vec::from_iter(lock(&self.links).values().cloned());
-        links.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// A number that this node has not given before, also in an earlier run.
@@ -285,67 +205,8 @@ impl Queues {
             }
     }
 
-    /// For each message, whether the queue has taken it. Only one in memory says no.
-    pub(crate) async fn store(
-        self: &Arc<Self>,
-        caller: &Caller,
-        name: &QueueName,
-        messages: Vec<NewMessage>,
-    ) -> Vec<Result<bool, Error>> {
-        let (count, mut site) = (messages.len(), self.site(name));
-        // Another node may only just have declared it.
-        if matches!(site, Site::Stored) && self.node.is_some() && !self.service.has_queue(name) {
-            if let Err(error) = self.service.catch_up().await {
-                return vec![Err(error); count];
-            }
-            site = self.site(name);
-        }
-        let taken = match site {
-            Site::Here(memory) => Ok(memory.push_all(messages, caller.may_exceed())),
-            Site::There(node) => {
-                let question =
-                    if caller.may_exceed() { Question::Exceed } else { Question::Publish };
-                self.store_there(node, name, question(messages)).await
-            }
-            Site::Stored => {
-                match caller.publish(&caller.bill(), name, messages, Hold::default()).await {
-                    Ok(results) => return results.into_iter().map(|of| of.map(|_| true)).collect(),
-                    Err(error) => Err(error),
-                }
-            }
-        };
-        let behind = || {
-            let why = format!(
-                "queue {:?} has used up its share of the memory, and waits for its consumers",
-                name.as_str()
-            );
-            let refusal = Some(Refusal { reason: BEHIND, retry_after: Duration::from_millis(50) });
-            Error { refusal, ..Fault::Unavailable(why.into()).into() }
-        };
-        taken.map_or_else(
-            |error| vec![Err(error); count],
-            |taken| taken.into_iter().map(|of| of.ok_or_else(behind)).collect(),
-        )
-    }
-
-    async fn store_there(
-        self: &Arc<Self>,
-        node: u32,
-        name: &QueueName,
-        publish: Question,
-    ) -> Result<Vec<Option<bool>>, Error> {
-        let host = self.host(name).filter(|host| host.node == node);
-        if let Some(taken) = self.ask(node, name, publish).await? {
-            return Ok(taken);
-        } else if let Some(host) = host {
-            // Or a node that has only paused would go on with a queue that lacks confirmed messages.
-            Box::pin(self.remove_orphan(name, host)).await?;
-        }
-        Err(Fault::NoQueue(name.clone()).into())
-    }
-
     pub(crate) fn usage_here(&self, name: &QueueName) -> Usage {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let entry = entries.get(name);
         let used = entry.and_then(|of| of.expiry.as_ref()).map_or(self.started, |(_, used)| *used);
         Usage {
@@ -368,8 +229,13 @@ impl Queues {
         self.service.topology(|of| of.queue(name).cloned())
     }
 
+    pub(crate) fn has_letters(&self, name: &QueueName) -> bool {
+        self.service
+            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
+    }
+
     pub(crate) fn memory(&self, name: &QueueName) -> Option<Arc<Memory>> {
-        Some(Arc::clone(&lock(&self.entries).get(name)?.memory.as_ref()?.0))
+        Some(Arc::clone(&self.entries.lock().get(name)?.memory.as_ref()?.0))
     }
 
     /// Leaves one as it is that exists already. False if there are too many.
@@ -380,7 +246,7 @@ impl Queues {
         owner: Option<u64>,
         tenant: &Tenant,
     ) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.get(name).is_some_and(|entry| entry.memory.is_some()) {
             return true;
         }
@@ -399,12 +265,12 @@ impl Queues {
     }
 
     pub(crate) fn owner(&self, name: &QueueName) -> Option<u64> {
-        lock(&self.entries).get(name)?.owner
+        self.entries.lock().get(name)?.owner
     }
 
     /// Makes a stored queue exclusive before it is created, unless another connection was quicker.
     pub(crate) fn claim(&self, name: &QueueName, owner: u64) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(name.clone()).or_default();
         if entry.owner.is_none() {
             (entry.owner, entry.host) = (Some(owner), self.new_host());
@@ -412,7 +278,7 @@ impl Queues {
     }
 
     pub(crate) fn inherit(&self, name: &QueueName, owner: u64) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let is_ownerless = self.marks.has(name, Mark::Ownerless);
         if is_ownerless {
             self.marks.clear(name, Mark::Ownerless);
@@ -423,7 +289,8 @@ impl Queues {
 
     /// The cluster has flags of a queue now. If another node's declaration came first, this one's is dropped.
     pub(crate) fn note_recorded(&self, name: &QueueName) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .get_mut(name)
             .into_iter()
             .for_each(|of| of.is_recorded = of.host.is_some());
@@ -432,7 +299,7 @@ impl Queues {
 
     /// The cluster may have deleted a queue while it did not hear this node.
     pub(crate) fn drop_if_replaced(&self, name: &QueueName) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.get(name).is_some_and(|of| of.is_recorded && of.host != self.host(name)) {
             entries.remove(name);
         }
@@ -440,13 +307,14 @@ impl Queues {
 
     /// The same for all queues.
     pub(crate) fn drop_replaced(&self) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .retain(|name, entry| !entry.is_recorded || entry.host == self.host(name));
     }
 
     /// Says how many messages it had. None if there is no such queue in memory.
     pub(crate) fn delete_memory(&self, name: &QueueName) -> Option<u64> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let count = entries.get(name)?.memory.as_ref()?.0.delete();
         self.service.forget_queue(name, entries.remove(name)?.host);
         Some(count)
@@ -454,7 +322,7 @@ impl Queues {
 
     /// A stored queue was deleted.
     pub(crate) fn forget(&self, name: &QueueName) {
-        lock(&self.entries).remove(name);
+        self.entries.lock().remove(name);
     }
 
     /// Replaces the task that waits for a queue's expiry.
@@ -463,7 +331,7 @@ impl Queues {
         name: &QueueName,
         wait: impl Future<Output = ()> + Send + 'static,
     ) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let (used, expiry) = (Instant::now(), &mut entries.entry(name.clone()).or_default().expiry);
         expiry
             .replace((tokio::spawn(wait).abort_handle(), used))
@@ -473,7 +341,7 @@ impl Queues {
 
     /// That task calls this when it ends.
     pub(crate) fn end_expiry(&self, name: &QueueName) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(name) else { return };
         entry.expiry.take_if(|(task, _)| task.id() == tokio::task::id());
         if entry.is_unused() {
@@ -482,18 +350,19 @@ impl Queues {
     }
 
     pub(crate) fn lacks_expiry(&self, name: &QueueName) -> bool {
-        lock(&self.entries).get(name).is_none_or(|entry| entry.expiry.is_none())
+        self.entries.lock().get(name).is_none_or(|entry| entry.expiry.is_none())
     }
 
     pub(crate) fn note_remote_consumer(&self, name: &QueueName) {
-        lock(&self.entries)
+        self.entries
+            .lock()
             .get_mut(name)
             .into_iter()
             .for_each(|of| of.has_had_remote_consumer = true);
     }
 
     pub(crate) fn consumed_from_elsewhere(&self) -> Vec<QueueName> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         entries
             .iter()
             .filter(|(_, of)| of.has_had_remote_consumer)
@@ -501,27 +370,8 @@ impl Queues {
             .collect()
     }
 
-    /// Of two consumers that join on different nodes at once, at least one sees the other.
-    pub(crate) async fn join(
-        &self,
-        name: &QueueName,
-        is_exclusive: bool,
-    ) -> Result<Place, Exception> {
-        let conflicts = |of: Usage| of.consumers > 0 && (is_exclusive || of.has_exclusive_consumer);
-        if let Some(place) = self.join_here(name, is_exclusive) {
-            if !conflicts(self.usage_elsewhere(name).await) {
-                return Ok(place);
-            }
-            self.vacate(name, place);
-        }
-        let name = name.as_str();
-        Err(ACCESS_REFUSED.because(format_args!(
-            "queue {name:?} already has a consumer, and an exclusive consumer must be the only one"
-        )))
-    }
-
     fn join_here(&self, name: &QueueName, is_exclusive: bool) -> Option<Place> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(name.clone()).or_default();
         (entry.consumers() == 0 || !is_exclusive && !entry.has_exclusive_consumer).then(|| {
             entry.has_exclusive_consumer = is_exclusive;
@@ -531,7 +381,7 @@ impl Queues {
 
     /// Says whether that was the last consumer on this node.
     pub(crate) fn vacate(&self, name: &QueueName, Place(place): Place) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.get(name).filter(|entry| Arc::ptr_eq(&entry.consumers, &place));
         drop(place);
         let was_last = entry.is_some_and(|entry| entry.consumers() == 0);
@@ -565,10 +415,7 @@ impl Queues {
             };
             let target = |(queue, is_delayed): (QueueName, bool)| {
                 let asked = topology.queue(&queue).map(Asked);
-                let top = match self.has_high_priorities.load(Relaxed) {
-                    true => u8::MAX,
-                    false => 9 + u8::from(self.is_upgraded.load(Relaxed)),
-                };
+                let top = if self.has_high_priorities.load(Relaxed) { u8::MAX } else { 10 };
                 let priorities = asked.and_then(|of| of.priorities(top));
                 Ok(Target {
                     priority: priorities.map_or(Band::DEFAULT, |of| envelope.priority(of)),
