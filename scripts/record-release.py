@@ -3,8 +3,8 @@
 
 record-release.py [PROGRAM]
 
-Stores its routes and data directories with queues, and adds its public Rust items, options and metrics to those of earlier
-releases. It does not make the files features.*. PROGRAM is its `plimsoll`, built by this script if it is not named.
+Stores its data directories with queues beside those of earlier releases. Its routes, options and metrics replace those of the last
+release. It does not make the files features.*. PROGRAM is its `plimsoll`, built by this script if it is not named.
 Needs git, tar and gzip; CARGO_TARGET_DIR is honoured.
 """
 import contextlib
@@ -144,6 +144,8 @@ def record_data(program, folder):
         stored, routes = record_directory(program, folder / f"{how}.tar.gz", end, all_kinds)
         (folder / f"{how}.json").write_text(lines(stored, 2) + "\n")
     record_directory(program, folder / "early.tar.gz", signal.SIGKILL, read_early)
+    for earlier in folder.parent.glob("*/openapi.json"):
+        earlier.unlink()
     (folder / "openapi.json").write_text(lines(without_texts(routes), 3) + "\n")
 
 
@@ -153,8 +155,7 @@ def main():
         subprocess.run(["cargo", "build", "-p", "plimsoll-command"], check=True, cwd=ROOT)
     program = os.path.abspath(sys.argv[1]) if len(sys.argv) > 1 else str(TARGET / "debug/plimsoll")
     record_data(program, RELEASED / "stored" / commit.stdout.strip())
-    subprocess.run([sys.executable, ROOT / "scripts/list-public-names.py", "--release"], check=True)
-    # These tests extend their lists by the program that is named here.
+    # These tests write their lists from the program that is named here.
     tests = ["cargo", "test", "-p", "plimsoll-command", "--test", "released", "command::"]
     subprocess.run(tests, check=True, cwd=ROOT, env={**os.environ, "PLIMSOLL_RELEASE": program})
 

@@ -336,3 +336,20 @@ fn the_first_recorded_backup_is_restored() {
     let since = Vec::from_iter(entries.iter().skip_while(|of| of["action"] != "backup"));
     assert!(since.len() > 3 && since.iter().all(|of| !of["token"].is_null()), "{since:?}");
 }
+
+/// Versions 0.3.0 and 0.4.0 wrote some fields into `x_newer`, and a message of priority 10 into `x_message`.
+#[test]
+fn fields_that_a_release_set_aside_are_restored() {
+    let (dir, file) = (Dir::new(), recorded().with_file_name("x-newer.backup"));
+    let text = String::from_utf8_lossy(&std::fs::read(&file).unwrap()).into_owned();
+    assert!(text.contains("\"x_newer\"") && text.contains("\"x_message\""));
+    let broker = Running::over(&dir.data());
+    backup("restore {} --resume", broker.url(), &file).exits(0);
+    let get = |path: &str| ask(broker.url(), &format!("GET {path}"), "").has(200).json();
+    let settings = &get("/queue/jobs")["settings"];
+    assert_eq!(settings["lease_ms"], 5_000);
+    assert_eq!(settings["max_ready"], 99);
+    assert_eq!(settings["when_duplicate"], "debounce");
+    assert_eq!(settings["webhook"]["remember_ms"], 86_400_000);
+    assert_eq!(get("/queue/urgent/messages/1")["payload"], "first");
+}

@@ -15,7 +15,6 @@ mod bench;
 mod cluster;
 mod definitions;
 mod disk;
-mod earlier;
 mod forward;
 mod growth;
 mod inspect;

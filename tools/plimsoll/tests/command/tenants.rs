@@ -6,13 +6,13 @@ use crate::support::{Dir, run, until};
 use serde_json::{Value, json};
 use testkit::http::Reply;
 
-pub(crate) fn by(url: &str, token: &str, line: &str, body: &str) -> Reply {
+fn by(url: &str, token: &str, line: &str, body: &str) -> Reply {
     let separator = if line.contains('\n') { "\r\n" } else { "\n" };
     ask(url, &format!("{line}{separator}Authorization: Bearer {token}"), body)
 }
 
 /// Those of an admin, and of `a` and `b` as the tenant or the prefix.
-pub(crate) fn tokens(url: &str, field: &str) -> [String; 3] {
+fn tokens(url: &str, field: &str) -> [String; 3] {
     let text = |reply: Reply| reply.has(201).json()["token"].as_str().unwrap().to_owned();
     let admin = text(ask(url, "POST /tokens", r#"{"rights":["admin"]}"#));
     let [a, b] = ["a", "b"].map(|name| {

@@ -1,10 +1,10 @@
-//! The command's words, options and arguments, and the broker's metrics: what the release's program told of itself, in
+//! The command's words, options and arguments, and the broker's metrics: what the last release's program told of itself, in
 //! `command.txt` and `metrics.txt`, is told by today's.
 //!
 //! What this does not see: options that `--help` hides, and what an option does. An option that is renamed and taken under its
 //! old name without being shown is a line in `corrections.rs`.
 
-use super::corrections::{COMMAND, METRICS, hold};
+use super::corrections::{COMMAND, Corrected, METRICS, hold};
 use super::released;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -145,18 +145,16 @@ fn metrics(in_cluster: bool) -> BTreeSet<String> {
     all
 }
 
-/// What is lost of the stored list. Where another program is named, its lines are added first.
-fn lost(file: &str, now: &BTreeSet<String>) -> Vec<String> {
+/// Compares with the stored list. Where another program is named, its lines replace the list instead.
+#[track_caller]
+fn compare(file: &str, now: &BTreeSet<String>, corrected: &[Corrected]) {
     let file = released("interface").join(file);
-    let text = std::fs::read_to_string(&file).unwrap();
-    let mut then: BTreeSet<String> = text.lines().map(str::to_owned).collect();
     if std::env::var_os("PLIMSOLL_RELEASE").is_some() {
-        // What has become optional must stay so.
-        then.retain(|line| !line.starts_with("needs: "));
-        then.extend(now.iter().cloned());
-        std::fs::write(file, String::from_iter(then.iter().map(|of| format!("{of}\n")))).unwrap();
+        let text = String::from_iter(now.iter().map(|line| format!("{line}\n")));
+        return std::fs::write(file, text).unwrap();
     }
-    missing(&then, now)
+    let text = std::fs::read_to_string(file).unwrap();
+    hold(&missing(&text.lines().map(str::to_owned).collect(), now), corrected);
 }
 
 /// Lines that are gone; for what must be given, those that are new.
@@ -176,12 +174,12 @@ fn missing(then: &BTreeSet<String>, now: &BTreeSet<String>) -> Vec<String> {
 fn the_released_command_line_is_taken() {
     let mut now = BTreeSet::new();
     described(&[], &mut now);
-    hold(&lost("command.txt", &now), COMMAND);
+    compare("command.txt", &now, COMMAND);
 }
 
 #[test]
 fn the_released_metrics_are_told() {
-    hold(&lost("metrics.txt", &(&metrics(false) | &metrics(true))), METRICS);
+    compare("metrics.txt", &(&metrics(false) | &metrics(true)), METRICS);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use crate::broker::{ClockFrom, Served};
 use crate::data::unpacked;
-use crate::{read_json, releases};
+use crate::{LAST, read_json, releases};
 use ring::hmac;
 use serde_json::{Value, json};
 use std::mem::ManuallyDrop;
@@ -12,8 +12,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use testkit::until_long as until;
-
-const LAST: &str = "f57e418b";
 
 /// Of the cluster, and of the webhook.
 const SECRET: &[u8] = b"a secret for this test and for nothing else";

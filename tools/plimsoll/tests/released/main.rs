@@ -1,4 +1,4 @@
-//! What was released is held here: every later version opens what it stored, and serves whoever was written against it.
+//! This version opens what any release stored, and keeps the routes, options and metrics of the last release.
 //! `README.md` beside this file says what to do when one of these tests fails, and how the next release is added.
 #![allow(
     clippy::disallowed_methods,
@@ -13,10 +13,12 @@ mod command;
 mod corrections;
 mod data;
 mod features;
-mod names;
 mod routes;
 
 use std::path::{Path, PathBuf};
+
+/// The commit of the last release.
+const LAST: &str = "f57e418b";
 
 /// A file or folder of what was released.
 fn released(name: &str) -> PathBuf {

@@ -1,11 +1,11 @@
-//! The routes of each release are held to those of today: `openapi.json` of both. A unit test of the broker holds today's file
+//! The routes of the last release are held to those of today: `openapi.json` of both. A unit test of the broker holds today's file
 //! to its code.
 //!
 //! What this does not see: rules that stand only in descriptions, such as the most bytes of a name, and what a route does.
 
 use super::broker::{ClockFrom, Served};
-use super::corrections::{NEWEST_ROUTES, ROUTES, hold};
-use super::{read_json, released, releases};
+use super::corrections::{ROUTES, hold};
+use super::{LAST, read_json, released};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -268,43 +268,27 @@ fn today() -> Value {
     serde_json::from_str(include_str!("../../../../broker/http/openapi.json")).unwrap()
 }
 
+fn last_release() -> Value {
+    read_json(&released("stored").join(LAST).join("openapi.json"))
+}
+
 #[test]
 fn every_released_route_is_documented() {
-    let mut now = today();
-    // The document has each operation once. The next test shows that the plural answers too.
-    let schedules = members(now.get("paths")).filter(|(path, _)| path.contains("}/schedules"));
-    let plural = schedules.map(|(path, of)| (path.replace("/queue/", "/queues/"), of.clone()));
-    for (path, methods) in Vec::from_iter(plural) {
-        now["paths"][path] = methods;
-    }
-    for release in releases() {
-        println!("{}", release.display());
-        let corrected = ROUTES.iter().find(|(commit, _)| release.ends_with(commit));
-        let lost = narrowed(&read_json(&release.join("openapi.json")), &now);
-        let mut corrected = corrected.map_or(Vec::new(), |(_, lines)| lines.to_vec());
-        let is_newest = release.ends_with("f57e418b");
-        let newest = NEWEST_ROUTES.iter();
-        corrected
-            .extend(newest.filter(|(line, _)| is_newest || lost.iter().any(|gone| gone == line)));
-        hold(&lost, &corrected);
-    }
+    hold(&narrowed(&last_release(), &today()), ROUTES);
 }
 
 #[test]
 fn every_released_path_takes_its_methods() {
     let scratch = tempfile::tempdir().unwrap();
     let broker = Served::start(&scratch.path().join("data"), &ClockFrom::new(2_000_000_000_000));
-    for release in releases() {
-        for (path, methods) in members(read_json(&release.join("openapi.json")).get("paths")) {
-            // No route has this method, so the answer lists the others.
-            let reply =
-                testkit::http::ask(&broker.url(), "TRACE", &path.replace(['{', '}'], ""), "");
-            let allowed = reply.header("allow").unwrap_or_default().to_lowercase();
-            assert!(
-                members(Some(methods)).all(|(of, _)| allowed.contains(of)),
-                "{path}: {reply:?}"
-            );
-        }
+    for (path, methods) in members(last_release().get("paths")) {
+        // No route has this method, so the answer lists the others.
+        let reply = testkit::http::ask(&broker.url(), "TRACE", &path.replace(['{', '}'], ""), "");
+        let allowed = reply.header("allow").unwrap_or_default().to_lowercase();
+        assert!(
+            members(Some(methods)).all(|(method, _)| allowed.contains(method)),
+            "{path}: {reply:?}"
+        );
     }
     broker.stop();
 }
@@ -323,19 +307,10 @@ fn schemas_keep_their_names() {
             fields.chain(ways.iter().filter_map(|way| Some(way.get("const")?.to_string()))),
         )
     };
-    for release in releases() {
-        let then = &read_json(&release.join("openapi.json"));
-        // The second release had swapped these two.
-        let swapped = if release.ends_with("2173a34") { &["Settled", "Settled2"][..] } else { &[] };
-        for (name, _) in members(then.pointer("/components/schemas"))
-            .filter(|(of, _)| !swapped.contains(&of.as_str()))
-        {
-            assert!(now["components"]["schemas"][name].is_object(), "{name} is gone");
-            assert!(
-                marks(then, name).is_subset(&marks(&now, name)),
-                "{name} is another schema now"
-            );
-        }
+    let then = last_release();
+    for (name, _) in members(then.pointer("/components/schemas")) {
+        assert!(now["components"]["schemas"][name].is_object(), "{name} is gone");
+        assert!(marks(&then, name).is_subset(&marks(&now, name)), "{name} is another schema now");
     }
 }
 
@@ -343,7 +318,7 @@ fn schemas_keep_their_names() {
 #[test]
 fn a_break_is_found() {
     const QUEUE: &str = "/paths/~1api~1v1~1queue~1{queue}";
-    let then = read_json(&released("stored/06809b9/openapi.json"));
+    let then = last_release();
     assert_eq!(narrowed(&then, &then), [""; 0]);
     let schema = |name: &str| format!("/components/schemas/{name}");
     let cases = [
@@ -410,7 +385,7 @@ fn a_break_is_found() {
 
 #[test]
 fn an_addition_is_free() {
-    let then = read_json(&released("stored/06809b9/openapi.json"));
+    let then = last_release();
     let mut now = then.clone();
     let text = json!({"type": "string"});
     let mut add = |place: &str, key: &str, value: &Value| {

@@ -317,53 +317,6 @@ fn an_outage_that_returns_after_one_success_kills_nothing() {
 }
 
 #[test]
-#[ignore = "second tier"]
-fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
-    let Some(program) = crate::earlier::released("forward with an earlier node") else { return };
-    let (dir, mut nodes) = (Dir::new(), crate::cluster::nodes::Nodes::none());
-    let mut earlier = std::process::Command::new(program);
-    earlier
-        .args(format!("serve --json --log-level off {} --data", nodes.flags(1)).split(' '))
-        .arg(dir.data());
-    nodes.adopt(1, Running::start(earlier));
-    nodes.ask(1, "PUT /queue/jobs", r#"{"max_in_flight":1,"max_attempts":1}"#).has(201);
-    for payload in ["429", "200"] {
-        nodes.ask(1, "POST /queue/jobs/messages", payload).has(201);
-    }
-    let options = format!("jobs {} --probe-interval 100ms", echo());
-    let wait = |url: &str, result: &str| {
-        let mut forward = Forwarding::at(url, &options, &dir, &[]);
-        assert!(
-            (0..200).any(|nth| forward.next()["result"] == result && (nth > 5 || result == "done"))
-        );
-        forward.interrupt();
-        assert_eq!(forward.finish().exits(0).stderr, "");
-    };
-    wait(nodes.url(1), "held");
-    nodes.start(2);
-    for node in [1, 2] {
-        let queue = format!("through-{node}");
-        nodes.ask(1, &format!("PUT /queue/{queue}"), r#"{"max_attempts":1}"#).has(201);
-        for payload in ["429", "503", "404", "200"] {
-            nodes.ask(1, &format!("POST /queue/{queue}/messages"), payload).has(201);
-        }
-        let options = format!("{queue} {} --concurrency 1", echo());
-        let mut forward = Forwarding::at(nodes.url(node), &options, &dir, &[]);
-        assert!((0..20).any(|_| forward.next()["result"] == "done"), "{queue}");
-        forward.interrupt();
-        forward.finish().exits(0);
-        let limited = nodes.ask(1, &format!("GET /queue/{queue}/messages/1"), "").json();
-        assert_eq!(limited["attempts"], 0, "{limited}");
-    }
-    nodes.start(3);
-    nodes.whole();
-    nodes.stop(1);
-    let (leader, other) = nodes.owner_and_other("jobs");
-    wait(nodes.url(other), "done");
-    assert_eq!(nodes.ask(leader, "GET /queue/jobs/messages/1", "").json()["attempts"], 0);
-}
-
-#[test]
 fn an_ordinary_403_with_rate_headers_is_no_limit() {
     let dir = Dir::new();
     let broker = broker(&dir, "", &[json!({ "payload": "x" })]);
