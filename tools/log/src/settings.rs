@@ -2,7 +2,7 @@
 
 use crate::json;
 use crate::output::failure::Failure;
-use crate::storage::encoding;
+use crate::storage::text;
 use clap::Args;
 use plimsoll::{Limits, NodeOptions};
 use serde::Deserializer;
@@ -79,7 +79,7 @@ impl Settings {
 
 fn text(path: &Path) -> Result<String, Failure> {
     // A mark within a line begins a file that was joined to one without a last newline.
-    Ok(encoding::read("settings", path, 1)?.replace("\u{feff}[", "\n[").replace("\u{feff}#", "\n#"))
+    Ok(text::read("settings", path, 1)?.replace("\u{feff}[", "\n[").replace("\u{feff}#", "\n#"))
 }
 
 pub fn wrong(path: &Path, what: impl Display) -> Failure {

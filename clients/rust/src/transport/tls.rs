@@ -47,7 +47,7 @@ fn read<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
         // A device may have no end.
         std::fs::File::open(path)?.take(16 << 20).read_to_end(&mut bytes)?;
         // Where files were joined, a byte-order mark or a missing newline would hide the next item.
-        let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "\n");
+        let text = encoding_rs::UTF_8.decode(&bytes).0.replace('\u{feff}', "\n");
         Ok(T::pem_reader_iter(io::Cursor::new(
             text.replace("----------BEGIN ", "-----\n-----BEGIN "),
         )))

@@ -60,11 +60,17 @@ impl Bearer {
 
 #[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
 fn read(path: &Path) -> Result<HeaderValue, Error> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     // A device may have no end.
-    let read = std::fs::File::open(path).and_then(|of| of.take(64 << 10).read_to_string(&mut text));
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(64 << 10).read_to_end(&mut bytes));
     read.map_err(|error| Error::invalid(&error))?;
-    header(&text)
+    match encoding_rs::UTF_8.decode(&bytes) {
+        (text, _, false) => header(&text),
+        (_, encoding, true) => {
+            Err(Error::invalid(&format!("the text is not valid {}", encoding.name())))
+        }
+    }
 }
 
 fn header(token: &str) -> Result<HeaderValue, Error> {

@@ -2,7 +2,7 @@
 
 use crate::output::failure::Failure;
 use crate::serve::settings::{BrokerSettings, ClusterSettings, TlsFiles};
-use crate::storage::encoding;
+use crate::storage::text;
 use plimsoll_broker::access::Secret;
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::tls::{Certificate, Pem};
@@ -59,38 +59,35 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Refuses UTF-16 and UTF-32. Random bytes may begin like their marks, but lack their many zeros.
-    fn narrow(&mut self, path: &Path) -> Result<Vec<u8>, String> {
-        let name = path.display();
-        let bytes = self.bytes(path).map_err(|error| format!("cannot read {name}: {error}"))?;
-        let zeros = memchr::memchr_iter(0, &bytes).count();
-        match encoding::marked(&bytes).filter(|_| zeros >= bytes.len() / 4) {
-            Some(other) => Err(format!("{name}: {}", encoding::way_out(other))),
-            None => Ok(bytes),
+    fn read(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+        self.bytes(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    }
+
+    /// Text, or random bytes. Those may begin like UTF-16, but are never ASCII in it.
+    fn secret(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+        let bytes = self.read(path)?;
+        match text::decode(&bytes) {
+            Ok(text) if text.is_ascii() || str::from_utf8(&bytes).is_ok() => {
+                Ok(text.as_bytes().to_vec())
+            }
+            _ => Ok(bytes),
         }
     }
 
-    fn text(&mut self, path: &Path) -> Result<Vec<u8>, String> {
-        Ok(encoding::without_mark(&self.narrow(path)?).to_vec())
-    }
-
-    /// Text, or random bytes. Those keep what looks like a byte-order mark if they would be too few without it.
-    fn secret(&mut self, path: &Path) -> Result<Vec<u8>, String> {
-        let bytes = self.narrow(path)?;
-        let text = encoding::without_mark(&bytes);
-        let is_cut = text.trim_ascii().len() < 32 && std::str::from_utf8(text).is_err();
-        Ok(if is_cut { bytes } else { text.to_vec() })
-    }
-
     fn pem(&mut self, files: &TlsFiles) -> Result<Pem, String> {
-        let client_ca = files.client_ca.as_deref().map(|path| self.text(path)).transpose()?;
-        Ok(Pem { cert: self.text(&files.cert)?, key: self.text(&files.key)?, client_ca })
+        // Comments between the items may be in any encoding, and the parser of PEM checks the rest.
+        let mut read = |path: &Path| {
+            self.read(path).map(|bytes| encoding_rs::UTF_8.decode(&bytes).0.as_bytes().to_vec())
+        };
+        let client_ca = files.client_ca.as_deref().map(&mut read).transpose()?;
+        Ok(Pem { cert: read(&files.cert)?, key: read(&files.key)?, client_ca })
     }
 
     fn token(&mut self, path: &Path) -> Result<Secret, String> {
-        String::from_utf8_lossy(&self.text(path)?)
-            .parse()
-            .map_err(|why| format!("{}: {why}", path.display()))
+        let name = path.display();
+        let bytes = self.read(path)?;
+        let token = text::decode(&bytes).map_err(|why| format!("{name}: {why}"))?;
+        token.parse().map_err(|why| format!("{name}: {why}"))
     }
 }
 
@@ -170,8 +167,9 @@ mod tests {
                 assert_eq!(read(&[begin, &[0x91; 28], end]).map(|of| of.len()), Ok(32));
             }
         }
-        assert_eq!(read(&[b"\xef\xbb\xbf", &[0x91; 32]]).unwrap(), [0x91; 32]);
+        let words = "größe".repeat(8);
+        assert_eq!(read(&[b"\xef\xbb\xbf", words.as_bytes()]).unwrap(), words.as_bytes());
         assert!(read(&[b"\xef\xbb\xbf", &[b'a'; 31], b"\n"]).unwrap_err().contains("31 bytes"));
-        assert!(read(&[b"\xff\xfe", &b"a\0".repeat(32)]).unwrap_err().contains("UTF-16"));
+        assert_eq!(read(&[b"\xff\xfe", &b"a\0".repeat(32)]).unwrap(), [b'a'; 32]);
     }
 }

@@ -6,5 +6,5 @@ pub(crate) mod checks;
 pub(crate) mod pressure;
 
 pub(crate) use plimsoll_log::storage::{
-    bytes_json, encoding, holder, inspect, lines, pool, store, view,
+    bytes_json, holder, inspect, lines, pool, stdin, store, text, view,
 };

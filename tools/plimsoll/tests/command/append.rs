@@ -137,11 +137,9 @@ fn text_from_windows_is_taken_or_told() {
     assert_eq!((told.text().starts_with("appended 2 records"), &told.stderr[..]), (true, ""));
     assert_eq!(run("read {} json", &dir.data()).exits(0).text(), "a\nb\n");
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    feed("append {} json --ndjson", &dir.data(), &utf16).exits(2).says(&[
-        "standard input: the text is in UTF-16",
-        "iconv -f UTF-16",
-        "nothing was confirmed",
-    ]);
+    feed("append {} json --ndjson", &dir.data(), &utf16)
+        .exits(2)
+        .says(&["standard input, line 1: byte 1 (0xFF) is not UTF-8", "nothing was confirmed"]);
     // Lines are bytes: they come out as they went in, and what may surprise is told.
     for (log, input, says) in [
         ("crlf", &b"one\r\ntwo\r\n"[..], "the CR stays in each payload"),

@@ -59,8 +59,10 @@ fn a_file_that_cannot_be_read_or_is_something_else_is_named() {
     run(&with("append {} orders", Path::new("/dev/zero")), &dir.data())
         .exits(2)
         .says(&["/dev/zero", "1 MiB"]);
-    let binary = dir.file("binary", b"\xff\xfe");
-    run(&with("append {} orders", &binary), &dir.data()).exits(2).says(&["UTF-8"]);
+    let binary = dir.file("binary", b"# f\xfcr");
+    run(&with("append {} orders", &binary), &dir.data())
+        .exits(2)
+        .says(&["binary", "not valid UTF-8"]);
     let json = dir.file("a.json", b"{\"limits\": {\"disk\": {\"clear\": \"2\"}}}");
     run(&with("append {} orders", &json), &dir.data())
         .exits(2)

@@ -3,7 +3,7 @@
 use super::decode::{Decoder, Sink, Wrong, payload_max};
 use crate::output::failure::Failure;
 use crate::output::numbers::thousands;
-use crate::storage::encoding;
+use crate::storage::stdin;
 
 /// Takes lines apart.
 #[derive(Debug, Default)]
@@ -24,13 +24,10 @@ impl Decoder for Lines {
 /// A warning about text whose records may surprise, judged by the first line. Payloads are the bytes between newlines, so marks
 /// and line ends of other systems become part of them.
 pub(crate) fn surprise(first: &[u8]) -> Option<String> {
-    if let Some(encoding) = encoding::marked(first) {
-        return Some(format!(
-            "records are cut in the middle of characters: {}",
-            encoding::way_out(encoding)
-        ));
+    if let Some(advice) = stdin::utf16_advice(first) {
+        return Some(format!("records are cut in the middle of characters: {advice}"));
     }
-    let is_marked = encoding::without_mark(first).len() < first.len();
+    let is_marked = stdin::without_mark(first).len() < first.len();
     match (first.ends_with(b"\r"), is_marked) {
         (true, _) => Some(
             "lines end with CR LF, as on Windows, and the CR stays in each payload; `tr -d '\\r'` removes it".to_owned(),

@@ -4,7 +4,7 @@ use super::decode::{Decoder, Sink, Wrong, payload_max};
 use super::lines::Splitter;
 use crate::output::failure::Failure;
 use crate::storage::bytes_json::{self, Pairs};
-use crate::storage::encoding;
+use crate::storage::stdin;
 use plimsoll::format::headers;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -29,21 +29,15 @@ impl Decoder for Ndjson {
 
 /// Passes a line on, unless it is empty.
 fn push(number: u64, line: &[u8], sink: &mut Sink<'_>) -> Result<(), Wrong> {
-    if number == 1
-        && let Some(encoding) = encoding::of_json(line)
-    {
-        let sentence = format!("standard input: {}", encoding::way_out(encoding));
-        return Err(Failure::usage(sentence).with("encoding", encoding).into());
-    }
     // Joined files have one for each part.
-    let line = encoding::without_mark(line);
+    let line = stdin::without_mark(line);
     if line.iter().all(u8::is_ascii_whitespace) {
         return Ok(());
     }
     match record(line) {
         Ok((headers, payload)) => sink.push(number, &headers, &payload),
         Err(Refused { field, found }) => {
-            if let Some(parts) = encoding::joined(line) {
+            if let Some(parts) = stdin::joined(line) {
                 return parts.into_iter().try_for_each(|part| push(number, part, sink));
             }
             let named = if field.is_empty() { String::new() } else { format!("{field}: ") };
@@ -68,7 +62,7 @@ fn refused(field: impl Into<String>, found: impl Into<String>) -> Refused {
 
 /// The headers, encoded, and the payload of a line.
 fn record(line: &[u8]) -> Result<(Vec<u8>, Vec<u8>), Refused> {
-    encoding::text(line).map_err(|found| refused("", found))?;
+    stdin::utf8(line).map_err(|found| refused("", found))?;
     let (mut headers, mut payload) = (None, None);
     for (field, value) in object::<&RawValue>(line, "")?.0 {
         let raw = value.get().as_bytes();

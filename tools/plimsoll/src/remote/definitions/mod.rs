@@ -11,7 +11,7 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
 use crate::remote::queue::{printable, warn};
 use crate::remote::{self, Remote};
-use crate::storage::encoding;
+use crate::storage::text;
 use clap::{Args, Subcommand};
 use plan::{Change, Existing, File, Step};
 use plimsoll::clock::{Clock, SystemClock};
@@ -265,7 +265,7 @@ impl Apply {
     }
 
     async fn run(&self, client: &Client, remote: &Remote, as_json: bool) -> Result<(), Failure> {
-        let text = encoding::read("definitions", &self.file, 256)?;
+        let text = text::read("definitions", &self.file, 256)?;
         if let Some(export) = Export::parse(&text).map_err(|why| self.wrong(&printable(&why)))? {
             let (steps, report) = self.plan_import(client, &export).await?;
             self.take_all(&steps, client, remote, as_json).await?;

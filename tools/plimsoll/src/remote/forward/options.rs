@@ -2,7 +2,7 @@
 
 use crate::output::failure::Failure;
 use crate::output::{duration, numbers};
-use crate::storage::encoding;
+use crate::storage::text;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderName, HeaderValue};
 use plimsoll_client::{Key, Throttle};
@@ -49,7 +49,7 @@ pub(super) fn header(text: &str) -> Result<(HeaderName, HeaderValue), Failure> {
     let (name, value) = text.split_once('=').ok_or_else(|| wrong("expected NAME=VALUE"))?;
     let name = header_name(name).map_err(|why| wrong(&why))?;
     let value = match value.strip_prefix('@') {
-        Some(path) => encoding::read("header", path.as_ref(), 1)?,
+        Some(path) => text::read("header", path.as_ref(), 1)?,
         None => value.to_owned(),
     };
     let value = HeaderValue::from_bytes(value.trim().as_bytes());

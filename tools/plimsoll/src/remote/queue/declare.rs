@@ -4,7 +4,7 @@ use super::list::{changed, merged, printable};
 use crate::output;
 use crate::output::duration;
 use crate::output::failure::Failure;
-use crate::storage::encoding;
+use crate::storage::text;
 use clap::Args;
 use plimsoll::Size;
 use plimsoll_broker::api::SCRIPT_MAX;
@@ -145,14 +145,14 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
 
 /// JSON, or `@FILE`. An error does not repeat it, because it has a secret.
 fn webhook(value: &str) -> Result<Value, Failure> {
-    let file = value.strip_prefix('@').map(|path| encoding::read("webhook", path.as_ref(), 1));
+    let file = value.strip_prefix('@').map(|path| text::read("webhook", path.as_ref(), 1));
     serde_json::from_str(file.transpose()?.as_deref().unwrap_or(value)).map_err(|error| {
         Failure::usage(format!("webhook: this is not JSON: {error}")).with("field", "webhook")
     })
 }
 
 fn script(path: &str) -> Result<String, Failure> {
-    let script = encoding::read("script", path.as_ref(), 1)?;
+    let script = text::read("script", path.as_ref(), 1)?;
     if script.len() > SCRIPT_MAX {
         let why = format!("{path}: a script has at most {SCRIPT_MAX} bytes");
         return Err(Failure::usage(why).with("field", "on_enqueue"));

@@ -2,7 +2,7 @@
 
 use crate::output::failure::Failure;
 use crate::storage::bytes_json::{Pairs, decode_base64, without_place};
-use crate::storage::encoding;
+use crate::storage::stdin;
 use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
 use plimsoll_client::Message;
 use serde::Deserialize;
@@ -122,19 +122,13 @@ impl<R: Read> Input<R> {
         if read > LINE_MAX {
             return Err(wrong(format!("it is longer than {LINE_MAX} bytes")));
         }
-        let mut text = &line[..];
-        if self.line == 1 {
-            let encoding = match self.form {
-                Form::Lines => encoding::marked(text),
-                Form::Json => encoding::of_json(text),
-            };
-            if let Some(encoding) = encoding {
-                let sentence = format!("standard input: {}", encoding::way_out(encoding));
-                return Err(Failure::usage(sentence).with("encoding", encoding));
-            }
+        if self.line == 1
+            && let Some(advice) = stdin::utf16_advice(&line)
+        {
+            return Err(wrong(advice.to_owned()));
         }
         // Joined files have one for each part.
-        text = encoding::without_mark(text);
+        let mut text = stdin::without_mark(&line);
         if text.is_empty() {
             return Ok(None);
         }
@@ -149,7 +143,7 @@ impl<R: Read> Input<R> {
                     let why = "published as it is, but it has zero bytes, as text in UTF-16 has; \
                         `iconv -f UTF-16LE -t UTF-8` converts that";
                     self.no_text.add(self.line, why);
-                } else if let Err(why) = encoding::text(text) {
+                } else if let Err(why) = stdin::utf8(text) {
                     self.no_text.add(self.line, format!("published as it is, but {why}"));
                 }
                 message(text.to_vec())
@@ -158,7 +152,7 @@ impl<R: Read> Input<R> {
             Form::Json => match parse(text) {
                 Ok(message) => message,
                 Err(why) => {
-                    let parts = encoding::joined(text).ok_or_else(|| wrong(why))?;
+                    let parts = stdin::joined(text).ok_or_else(|| wrong(why))?;
                     let all: Result<Vec<_>, _> = parts.into_iter().map(parse).collect();
                     into.extend(all.map_err(wrong)?.into_iter().map(|of| (self.line, of)));
                     return Ok(Some(read));
@@ -189,7 +183,7 @@ struct Line<'a> {
 }
 
 fn parse(line: &[u8]) -> Result<Message, String> {
-    let text = encoding::text(line)?;
+    let text = stdin::utf8(line)?;
     let line: Line<'_> = serde_json::from_str(text).map_err(|error| explain(text, &error))?;
     let payload = match (line.payload, line.payload_base64) {
         (Some(text), None) => text.into_owned().into_bytes(),
@@ -339,14 +333,12 @@ mod tests {
 
         let text = "\u{feff}{\"payload\":\"a\"}\r\n";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (form, input) in
-            [(Form::Lines, &utf16[..]), (Form::Json, &utf16), (Form::Json, &utf16[2..])]
-        {
-            let batch = Input::over(input, form).next(Message::new);
+        for form in [Form::Lines, Form::Json] {
+            let batch = Input::over(&utf16[..], form).next(Message::new);
             let error = batch.end.unwrap().unwrap_err();
             assert!(batch.messages.is_empty());
             assert!(
-                error.message().starts_with("standard input: the text is in UTF-16"),
+                error.message().starts_with("standard input, line 1: the text is in UTF-16"),
                 "{error:?}"
             );
             assert!(error.message().contains("`iconv -f UTF-16"), "{error:?}");

@@ -39,12 +39,13 @@ fn joined_pem_files_are_read_whole_by_the_broker_and_the_client() {
     }
     let dir = authority("openssl req -x509 $new -subj /CN=other -keyout other.key -out other.pem");
     let text = |name: &str| std::fs::read_to_string(dir.path(name)).unwrap();
-    for (begin, end) in [("", ""), ("\u{feff}", "\r\n")] {
+    let utf8: fn(&str) -> Vec<u8> = |text| text.into();
+    for (begin, end, encode) in [("", "", utf8), ("\u{feff}", "\r\n", utf8), ("", "\r\n", utf16)] {
         let part =
             |name: &&str| format!("{begin}{}{end}", text(name).trim_end().replace('\n', "\r\n"));
         let join = |names: &[&str]| String::from_iter(names.iter().map(part));
-        dir.file("all", join(&["leaf.pem", "mid.pem", "leaf.key"]).as_bytes());
-        dir.file("trusted", join(&["other.pem", "root.pem"]).as_bytes());
+        dir.file("all", &encode(&join(&["leaf.pem", "mid.pem", "leaf.key"])));
+        dir.file("trusted", &encode(&join(&["other.pem", "root.pem"])));
         let flags = "--listen 127.0.0.1:0 --tls-cert {}/all --tls-key {}/all";
         let broker = Running::new(flags, &dir.path(""), &[]);
         let mut ready = command("ready --timeout 30s", &dir.path(""));
@@ -123,6 +124,42 @@ fn a_wrong_certificate_is_told_by_its_cause_and_replaces_no_good_one() {
             "" => !alerts().contains("certificate"),
             says => alerts().contains(says),
         });
+    }
+}
+
+/// As `>` in Windows PowerShell saves it.
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn files_that_powershell_saved_as_utf_16_are_read() {
+    let scratch = Dir::new();
+    let dir = &scratch.path("");
+    scratch.file("s.toml", &utf16("# Größe\r\n[[listen]]\r\naddress = '127.0.0.1:0'"));
+    scratch.file("token", &utf16("an-admin-token-for-this-test-and-nothing-else"));
+    scratch.file("d.json", &utf16(r#"{"queues":{"größe":{"max_attempts":3}}}"#));
+    scratch.file("s.lua", &utf16("function on_enqueue() return {} end"));
+    let broker = Running::new("--settings {}/s.toml --admin-token-file {}/token", dir, &[]);
+    let admin =
+        |line: &str| run(&format!("{line} --url {} --token-file {{}}/token", broker.url()), dir);
+    admin("definitions apply {}/d.json").exits(0);
+    assert_eq!(admin("queue show größe --json").exits(0).json()["settings"]["max_attempts"], 3);
+    if cfg!(feature = "scripts") {
+        admin("queue declare scripted on_enqueue=@{}/s.lua").exits(0);
+    }
+
+    // Half a character.
+    scratch.file("cut", &utf16("text")[..5]);
+    for line in ["definitions apply {}/cut", "queue declare q on_enqueue=@{}/cut"] {
+        admin(line).exits(2).says(&["/cut", "not valid UTF-16LE"]);
+    }
+    for line in [
+        "serve --data {}/other --listen 127.0.0.1:0 --settings {}/cut",
+        "serve --data {}/other --listen 127.0.0.1:0 --admin-token-file {}/cut",
+        &format!("queue list --url {} --token-file {{}}/cut", broker.url()),
+    ] {
+        run(line, dir).exits(2).says(&["/cut", "not valid UTF-16LE"]);
     }
 }
 
