@@ -124,10 +124,3 @@ pub use throttle::{
 // For `plimsoll forward`.
 #[doc(hidden)]
 pub use transport::Target;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// No lock of this crate guards anything that a panic could leave half changed.
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}

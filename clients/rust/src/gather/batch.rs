@@ -2,13 +2,13 @@
 
 use super::{Item, Results};
 use crate::error::Error;
-use crate::lock;
 use crate::transport::{LINES, Open, Reply, Transport};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
@@ -79,7 +79,7 @@ impl<T: Item> Batch<T> {
     /// Adds a part, or gives it back if the batch is full or has left. The first one always fits.
     pub(super) fn add(&self, part: Part<T>) -> Option<Part<T>> {
         let bytes: usize = part.items.iter().map(T::size).sum();
-        let mut filling = lock(&self.filling);
+        let mut filling = self.filling.lock();
         let fits = filling.items + part.items.len() <= ITEMS_MAX && bytes < ENOUGH_BYTES;
         let back = if !filling.is_closed && (fits || filling.parts.is_empty()) {
             filling.items += part.items.len();
@@ -98,7 +98,7 @@ impl<T: Item> Batch<T> {
 
     /// No other caller may join: the one that sends it could leave.
     pub(super) fn close(&self) {
-        lock(&self.filling).is_closed = true;
+        self.filling.lock().is_closed = true;
     }
 
     /// Every caller has its results; only the end of the response may be left to read.
@@ -127,7 +127,7 @@ impl<T: Item> Batch<T> {
 
     pub(super) async fn send(&self, transport: &Transport, at: usize) {
         let mut parts = {
-            let mut filling = lock(&self.filling);
+            let mut filling = self.filling.lock();
             filling.is_closed = true;
             std::mem::take(&mut filling.parts)
         };

@@ -8,10 +8,10 @@
 mod batch;
 
 use crate::error::{Advice, Error};
-use crate::lock;
 use crate::transport::{Ask, Job, Reply, Transport, check_name};
 use batch::{Batch, Outcome, Part};
-use std::sync::{Arc, Mutex, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
@@ -132,7 +132,7 @@ impl<T: Item> Gather<T> {
             return failed(refusal);
         }
         if refusal.lacks_route() {
-            lock(&self.states[at]).apart_until = Some(Instant::now() + APART);
+            self.states[at].lock().apart_until = Some(Instant::now() + APART);
         }
         let left = (until - Instant::now()).max(patience.min(Duration::from_secs(1)));
         let mut results = Box::pin(self.apart(queue, &items, None, left)).await;
@@ -148,7 +148,7 @@ impl<T: Item> Gather<T> {
     /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now. A caller that gets an [`IsOver`] has to
     /// send the batch itself.
     fn join(&self, at: usize, mut part: Part<T>) -> Option<(Arc<Sending<T>>, Option<IsOver>)> {
-        let mut state = lock(&self.states[at]);
+        let mut state = self.states[at].lock();
         if !self.transport.may_gather(at)
             || state.apart_until.is_some_and(|until| Instant::now() < until)
         {

@@ -7,12 +7,12 @@ mod tests;
 
 pub(crate) use hints::TokenBucket;
 
-use crate::lock;
 use hints::Hints;
+use parking_lot::Mutex;
 use schedule::{FAR, Schedule};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -132,7 +132,7 @@ impl Pacer {
         loop {
             // Made before the look at the schedule, so that no change is missed.
             let changed = self.0.changed.notified();
-            let Err(held) = lock(&self.0.schedule).take(Instant::now(), 0) else { return };
+            let Err(held) = self.0.schedule.lock().take(Instant::now(), 0) else { return };
             let _ = timeout_at(held.until, changed).await;
         }
     }
@@ -144,7 +144,7 @@ impl Pacer {
     pub async fn ready_within(&self, limit: Duration) -> Result<(), NotReady> {
         let now = Instant::now();
         let end = now + limit.min(FAR);
-        let turn = lock(&self.0.schedule).turn(now, self.waiting());
+        let turn = self.0.schedule.lock().turn(now, self.waiting());
         if turn.until > end {
             return Err(turn);
         }
@@ -152,7 +152,7 @@ impl Pacer {
             biased;
             () = self.ready() => Ok(()),
             () = self.too_late(end) => {
-                Err(lock(&self.0.schedule).turn(Instant::now(), self.waiting()))
+                Err(self.0.schedule.lock().turn(Instant::now(), self.waiting()))
             }
         }
     }
@@ -162,7 +162,7 @@ impl Pacer {
     /// # Errors
     /// It is later, or other callers are waiting.
     pub fn try_ready(&self) -> Result<(), NotReady> {
-        lock(&self.0.schedule).take(Instant::now(), self.waiting())
+        self.0.schedule.lock().take(Instant::now(), self.waiting())
     }
 
     /// Learns from the response to a call. Call it once for each response. What it learns also holds callers that wait already.
@@ -193,7 +193,7 @@ impl Pacer {
             reason = "not the engine: no simulator replays a client"
         )]
         let hints = Hints::read(status, headers, SystemTime::now());
-        lock(&self.0.schedule).learn(&hints, Instant::now());
+        self.0.schedule.lock().learn(&hints, Instant::now());
         if hints != Hints::default() {
             self.0.changed.notify_waiters();
         }
@@ -202,7 +202,7 @@ impl Pacer {
     /// How many calls are left of the API's tightest budget; none if it has named none, or that one has been reset since.
     #[must_use]
     pub fn remaining(&self) -> Option<u64> {
-        lock(&self.0.schedule).remaining(Instant::now())
+        self.0.schedule.lock().remaining(Instant::now())
     }
 
     fn waiting(&self) -> u32 {
@@ -213,7 +213,7 @@ impl Pacer {
     async fn too_late(&self, end: Instant) {
         loop {
             let changed = self.0.changed.notified();
-            let turn = lock(&self.0.schedule).turn(Instant::now(), 0);
+            let turn = self.0.schedule.lock().turn(Instant::now(), 0);
             if turn.until > end {
                 return;
             }

@@ -6,9 +6,10 @@ use crate::client::ANSWER;
 use crate::error::{Advice, Error};
 use crate::message::{Line, Message};
 use crate::queue::Queue;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -45,7 +46,7 @@ struct Books {
 
 impl Books {
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        crate::lock(&self.tally)
+        self.tally.lock()
     }
 
     fn tell(&self, message: Message, result: Result<Published, Error>) {

@@ -7,9 +7,10 @@ use crate::client::ANSWER;
 use crate::error::Error;
 use crate::queue::Queue;
 use crate::retry::Backoff;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -39,7 +40,7 @@ pub(super) struct Shared {
 impl Shared {
     /// Why nothing came of late: the broker's reason, or an error.
     pub(super) fn waits(&self) -> MutexGuard<'_, Option<Result<String, String>>> {
-        crate::lock(&self.waits)
+        self.waits.lock()
     }
 }
 

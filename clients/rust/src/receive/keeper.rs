@@ -3,13 +3,13 @@
 use super::running::Caller;
 use super::settle::{RECEIPTS_MAX, request};
 use crate::error::Error;
-use crate::lock;
 use crate::message::millis;
 use crate::queue::Queue;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -72,7 +72,7 @@ impl Held {
     }
 
     pub(super) fn note_reader(&self) {
-        let (caller, mut reader) = (Caller::current(), lock(&self.reader));
+        let (caller, mut reader) = (Caller::current(), self.reader.lock());
         if reader.replace(caller) != Some(caller)
             && let Some(lease) = self.keeper.leases.all().get_mut(&self.receipt)
         {
@@ -161,7 +161,7 @@ pub(super) struct Leases {
 
 impl Leases {
     fn all(&self) -> MutexGuard<'_, HashMap<Arc<str>, Lease>> {
-        lock(&self.all)
+        self.all.lock()
     }
 
     /// That of a running job: the one that is `named`, or else one of the caller's.
@@ -177,7 +177,7 @@ impl Leases {
     }
 
     fn looks_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        lock(&self.looks_at)
+        self.looks_at.lock()
     }
 
     /// When the next one is to be extended.

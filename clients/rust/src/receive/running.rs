@@ -1,11 +1,11 @@
 //! The deliveries that a client holds. With the receipt of one, a publish may use the room that the broker keeps for running jobs.
 
 use super::keeper::Leases;
-use crate::lock;
 use crate::queue::Queue;
 use crate::transport::Job;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,22 +38,22 @@ pub(crate) struct Running {
 
 impl Running {
     pub(super) fn add(&self, queue: Arc<str>, leases: Arc<Leases>) {
-        lock(&self.sources).insert(Arc::as_ptr(&leases).addr(), (queue, leases));
+        self.sources.lock().insert(Arc::as_ptr(&leases).addr(), (queue, leases));
     }
 
     pub(super) fn remove(&self, leases: &Arc<Leases>) {
-        lock(&self.sources).remove(&Arc::as_ptr(leases).addr());
+        self.sources.lock().remove(&Arc::as_ptr(leases).addr());
     }
 
     /// A publish was refused for room.
     pub(crate) fn note_refusal(&self) {
-        *lock(&self.refused) = Some(Instant::now());
+        *self.refused.lock() = Some(Instant::now());
     }
 
     /// What the caller's publish to `target` shows now. Of several it takes one by chance, because a lease may have ended unnoticed.
     pub(crate) fn to_show(&self, target: &Queue) -> Option<Job> {
-        lock(&self.refused).filter(|refused| refused.elapsed() < SHOW)?;
-        let sources = lock(&self.sources);
+        self.refused.lock().filter(|refused| refused.elapsed() < SHOW)?;
+        let sources = self.sources.lock();
         let held = sources
             .values()
             .filter_map(|(queue, leases)| Some((queue, leases.receipt(target.job.as_ref())?)));

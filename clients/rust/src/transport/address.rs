@@ -9,15 +9,15 @@ use super::{
     Ask, Bearer, HUNG, Lane, Open, USE_HTTP1, Wire, chain, direct, frames, late, lost, numbered,
 };
 use crate::error::{Advice, Error};
-use crate::lock;
 use http::{HeaderValue, Request, Uri, header};
 use hyper_util::client::legacy::connect::{CaptureConnection, Connect, capture_connection};
 use hyper_util::client::legacy::{self, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
 use std::fmt;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -186,7 +186,7 @@ impl Address {
             Lane::Other => &self.other,
             Lane::Receive | Lane::Stream | Lane::Probe => return,
         };
-        *lock(pool) = (self.new_pool)();
+        *pool.lock() = (self.new_pool)();
     }
 
     /// The same over a [direct] connection, if one is free.
@@ -285,11 +285,11 @@ impl Address {
         *connection = ask.body.is_empty().then(|| capture_connection(&mut request));
         let spread = |(pool, place)| (pool, Some(place));
         let (pool, place) = match ask.lane {
-            Lane::Publish => (lock(&self.publish).clone(), place),
+            Lane::Publish => (self.publish.lock().clone(), place),
             Lane::Receive => spread(self.receive.take()),
             Lane::Stream => spread(self.stream.take()),
-            Lane::Settle => (lock(&self.settle).clone(), None),
-            Lane::Other => (lock(&self.other).clone(), None),
+            Lane::Settle => (self.settle.lock().clone(), None),
+            Lane::Other => (self.other.lock().clone(), None),
             Lane::Probe => (Arc::clone(&self.probe), None),
         };
         let response = pool(request).await.map_err(|error| {

@@ -3,9 +3,8 @@
 //! Gathered requests mostly get no such headers. So while tokens are short, publishes take their queue's own route.
 
 use crate::error::Error;
-use crate::lock;
 use crate::pacer::TokenBucket;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -61,14 +60,14 @@ impl Allowance {
         let _front = timeout_at(end, self.front.lock()).await;
         let is_late = loop {
             let now = Instant::now();
-            let wait = lock(&self.estimate).wait(first, now);
+            let wait = self.estimate.lock().wait(first, now);
             if wait.is_zero() || wait >= end - now {
                 break wait >= end - now;
             }
             sleep(wait).await;
             has_waited = true;
         };
-        let mut estimate = lock(&self.estimate);
+        let mut estimate = self.estimate.lock();
         let (left, mut tokens, mut count) = (estimate.refill(Instant::now()), 0.0, 0);
         for cost in sizes.iter().map(cost) {
             if count > 0 && !is_late && tokens + cost > left {
@@ -85,7 +84,7 @@ impl Allowance {
     /// Takes the headers of a response on a queue's own route.
     pub(crate) fn hear(&self, bucket: Option<TokenBucket>) {
         if bucket.is_some() || self.is_limited() {
-            lock(&self.estimate).hear(bucket, Instant::now());
+            self.estimate.lock().hear(bucket, Instant::now());
             self.is_limited.store(bucket.is_some(), Ordering::Relaxed);
         }
     }
@@ -96,7 +95,7 @@ impl Allowance {
         else {
             return;
         };
-        let mut estimate = lock(&self.estimate);
+        let mut estimate = self.estimate.lock();
         estimate.refill(Instant::now());
         estimate.left = estimate.left.min(0.0);
         estimate.exact = refusal.limit.and_then(|of| u32::try_from(of.max(1)).ok()).map(f64::from);
@@ -107,7 +106,7 @@ impl Allowance {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut estimate = lock(&self.of.estimate);
+        let mut estimate = self.of.estimate.lock();
         estimate.unanswered -= self.tokens;
         if std::mem::take(&mut estimate.is_fresh) {
             // The headers have counted it, and it was still among the unanswered.

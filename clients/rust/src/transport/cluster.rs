@@ -5,10 +5,10 @@ use super::routes::{Look, Routes, Set, Silence};
 use super::url::{queue_of, queue_path};
 use super::{Ask, Lane, Open};
 use crate::error::{Advice, Error};
-use crate::lock;
 use http::Method;
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -32,7 +32,7 @@ impl Cluster {
     }
 
     fn routes(&self) -> MutexGuard<'_, Routes> {
-        lock(&self.routes)
+        self.routes.lock()
     }
 
     pub(super) fn choose(&self, queue: &str) -> usize {

@@ -14,12 +14,12 @@ use super::http1::{Left, take_head, take_part};
 use super::numbered::{Numbered, Response, stream_request};
 use super::tls::{Connector, Stream};
 use super::{Ask, Bearer, Lane};
-use crate::lock;
 use bytes::{Buf, BytesMut};
 use http::{HeaderValue, Method, Uri};
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Handle, Id};
@@ -140,7 +140,7 @@ impl Pool {
     /// A binary connection keeps the token that it began with, so it takes no new requests after a change.
     fn current(&self) -> MutexGuard<'_, State> {
         let (token, mut state) =
-            (self.token.as_ref().and_then(Bearer::changing), lock(&self.state));
+            (self.token.as_ref().and_then(Bearer::changing), self.state.lock());
         if token != state.token {
             (state.token, state.idle, state.numbered) = (token, Vec::new(), Vec::new());
         }
@@ -170,10 +170,10 @@ impl Pool {
         if let Some(response) = self.send_numbered(Lane::Stream, &body) {
             return Some(response);
         }
-        if lock(&self.state).free().is_none() {
+        if self.state.lock().free().is_none() {
             let _ = timeout(PROBE, Arc::clone(self).connect()).await;
         }
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let at = state.free()?;
         let upgraded = state.idle[at].0.upgraded?;
         let places = usize::try_from(upgraded.numbered?).ok()?;
@@ -184,7 +184,7 @@ impl Pool {
     }
 
     fn missed(self: &Arc<Self>) {
-        let (mut state, now) = (lock(&self.state), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         let (count, since) = state.missed;
         state.missed = if now - since < BUSY_WITHIN { (count + 1, since) } else { (1, now) };
         if state.missed.0 == BUSY {
@@ -195,7 +195,7 @@ impl Pool {
     async fn connect(self: Arc<Self>) -> io::Result<()> {
         let was_clear = self.is_clear();
         let _alone = self.connecting.lock().await;
-        let is_paused = lock(&self.state).paused_until.is_some_and(|until| Instant::now() < until);
+        let is_paused = self.state.lock().paused_until.is_some_and(|until| Instant::now() < until);
         let is_wanted = !is_paused && was_clear == self.is_clear();
         let (true, Ok(place)) = (is_wanted, Arc::clone(&self.places).try_acquire_owned()) else {
             return Ok(());
@@ -235,14 +235,14 @@ impl Pool {
             self.pause(NOT_CLEAR);
         } else if new.is_reusable {
             new.give_back();
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             (state.paused_until, state.missed.0) = (None, 0);
         }
         Ok(())
     }
 
     fn pause(&self, time: Duration) {
-        lock(&self.state).paused_until = Some(Instant::now() + time);
+        self.state.lock().paused_until = Some(Instant::now() + time);
     }
 
     fn head(&self, ask: &Ask, more: &str) -> String {
@@ -355,7 +355,7 @@ impl Connection {
     pub(super) fn give_back(self) {
         let is_clean = self.is_reusable && self.is_at_end() && self.read.is_empty();
         if let Some(pool) = self.pool.upgrade().filter(|_| is_clean) {
-            lock(&pool.state).idle.push((self, Instant::now()));
+            pool.state.lock().idle.push((self, Instant::now()));
         }
     }
 }

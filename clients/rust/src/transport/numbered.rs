@@ -6,13 +6,13 @@ use super::answer::Head;
 use super::http1::{PARTIAL, take_numbered};
 use super::tls::Stream;
 use super::{ANSWER_MAX, Ask, Lane, frames};
-use crate::lock;
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -65,7 +65,7 @@ impl State {
 
 impl Drop for Numbered {
     fn drop(&mut self) {
-        lock(&self.state).task.take().into_iter().for_each(Waker::wake);
+        self.state.lock().task.take().into_iter().for_each(Waker::wake);
     }
 }
 
@@ -78,7 +78,7 @@ impl Numbered {
         tokio::spawn(async move {
             let ended = poll_fn(|context| task.poll(context)).await;
             if let (Err(error), Some(of)) = (ended, task.of.upgrade()) {
-                lock(&of.state).failure = Some(error.to_string());
+                of.state.lock().failure = Some(error.to_string());
             }
         });
         this
@@ -91,7 +91,7 @@ impl Numbered {
             Lane::Stream => (STREAM, self.places - self.places / 4),
             _ => (ACK, self.places),
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.is_retired
             || state.running.len() >= places
             || Handle::current().id() != self.runtime
@@ -129,7 +129,7 @@ struct Task {
 impl Drop for Task {
     fn drop(&mut self) {
         if let Some(of) = self.of.upgrade() {
-            let mut state = lock(&of.state);
+            let mut state = of.state.lock();
             state.is_retired = true;
             state.running.clear();
         }
@@ -166,7 +166,7 @@ impl Task {
     }
 
     fn write(&mut self, of: &Numbered, context: &mut Context<'_>) -> io::Result<()> {
-        let mut state = lock(&of.state);
+        let mut state = of.state.lock();
         state.task = Some(context.waker().clone());
         // Not under the lock, so that callers can go on.
         let mut out = std::mem::take(&mut state.out);
@@ -176,7 +176,7 @@ impl Task {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(len) => out.advance(len),
                 Poll::Pending => {
-                    let mut state = lock(&of.state);
+                    let mut state = of.state.lock();
                     out.extend_from_slice(&state.out);
                     state.out = out;
                     return Ok(());
@@ -189,7 +189,7 @@ impl Task {
     }
 
     fn pass_on(&mut self, of: &Numbered) -> io::Result<()> {
-        let mut state = lock(&of.state);
+        let mut state = of.state.lock();
         while let Some((status, number, body)) = take_numbered(&mut self.read) {
             if number == 0 {
                 return Err(io::Error::other(super::Reply::of_line(status, body).error()));
@@ -232,7 +232,7 @@ impl Response {
 
     async fn next(&mut self) -> io::Result<Part> {
         self.parts.recv().await.ok_or_else(|| {
-            let failure = lock(&self.over.state).failure.clone();
+            let failure = self.over.state.lock().failure.clone();
             io::Error::other(failure.unwrap_or_else(|| "its runtime has ended".to_owned()))
         })
     }
@@ -254,7 +254,7 @@ impl Drop for Response {
         if self.is_at_end {
             return;
         }
-        let mut state = lock(&self.over.state);
+        let mut state = self.over.state.lock();
         // After its last part, the number may be another request's.
         if !self.parts.is_closed() && state.running.remove(&self.number).is_some() {
             state.is_retired = true;

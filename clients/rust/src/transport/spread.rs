@@ -2,8 +2,8 @@
 //! for a place would not get its queue's messages meanwhile.
 
 use super::address::Pool;
-use crate::lock;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A connection of HTTP/2 takes 128 requests at once, through some proxies 100.
@@ -21,7 +21,7 @@ impl Spread {
 
     /// The first pool with a free place, and that place. So later ones go idle, and close their connections.
     pub(super) fn take(&self) -> (Pool, OwnedSemaphorePermit) {
-        let mut pools = lock(&self.pools);
+        let mut pools = self.pools.lock();
         loop {
             for (pool, places) in &*pools {
                 if let Ok(place) = Arc::clone(places).try_acquire_owned() {

@@ -2,11 +2,11 @@
 
 use super::{CONNECT, Wire};
 use crate::error::{Advice, Error};
-use crate::lock;
 use http::{HeaderValue, Uri};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -16,8 +16,8 @@ use std::fmt::Debug;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite};
@@ -122,7 +122,7 @@ impl Tls {
     }
 
     fn config(&self) -> ClientConfig {
-        let (version, mut loaded) = (self.files.version(), lock(&self.loaded));
+        let (version, mut loaded) = (self.files.version(), self.loaded.lock());
         if version.is_some()
             && version != loaded.0
             && let Ok(config) = self.files.load()

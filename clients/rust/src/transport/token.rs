@@ -2,11 +2,11 @@
 
 use super::tls::version;
 use crate::error::Error;
-use crate::lock;
 use http::HeaderValue;
+use parking_lot::Mutex;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ impl Bearer {
     pub(super) fn get(&self) -> HeaderValue {
         let mut loaded = match self {
             Self::Fixed(value) => return value.clone(),
-            Self::File(loaded) => lock(loaded),
+            Self::File(loaded) => loaded.lock(),
         };
         let now = version(&loaded.path);
         if now.is_some()

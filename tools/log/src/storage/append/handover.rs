@@ -5,7 +5,7 @@
 
 use super::batch::Batch;
 use crate::output::failure::Failure;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Condvar, Mutex};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -34,18 +34,13 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing is done under the lock that could leave the state half changed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Gives a batch and gets an empty one; waits while there is no room. Says whether more is wanted.
     pub(crate) fn give(&self, batch: &mut Batch) -> bool {
         let full = |state: &mut State| {
             state.stopped.is_none() && !state.pending.fits(batch.len(), batch.bytes())
         };
-        let mut state =
-            self.changed.wait_while(self.lock(), full).unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, full);
         if state.stopped.is_some() {
             return false;
         }
@@ -56,21 +51,22 @@ impl Handover {
 
     /// Says that nothing comes after what was given.
     pub(crate) fn end(&self, result: Result<(), Failure>) {
-        self.lock().end = Some(result);
+        self.state.lock().end = Some(result);
         self.changed.notify_all();
     }
 
     /// Ends the work behind the batch that is being appended.
     pub(crate) fn stop(&self, signal: i32) {
-        self.lock().stopped = Some(signal);
+        self.state.lock().stopped = Some(signal);
         self.changed.notify_all();
     }
 
     /// Waits for `time`, or until a signal comes; gives that.
     pub(crate) fn pause(&self, time: Duration) -> Option<i32> {
         let goes_on = |state: &mut State| state.stopped.is_none();
-        let waited = self.changed.wait_timeout_while(self.lock(), time, goes_on);
-        waited.unwrap_or_else(PoisonError::into_inner).0.stopped
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, goes_on, time);
+        state.stopped
     }
 
     /// Takes all that has arrived, and leaves `spare` to be filled; waits while there is nothing.
@@ -78,8 +74,8 @@ impl Handover {
         let idle = |state: &mut State| {
             state.pending.is_empty() && state.end.is_none() && state.stopped.is_none()
         };
-        let mut state =
-            self.changed.wait_while(self.lock(), idle).unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, idle);
         if let Some(signal) = state.stopped {
             return Taken::Stopped(signal);
         }

@@ -7,7 +7,6 @@ use plimsoll::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION, SECTOR_
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::inspect::{self, Field, Which};
 use serde_json::{Value, json};
-use std::fmt::Write;
 use std::path::Path;
 
 /// The most bytes of one field that are dumped.
@@ -95,7 +94,7 @@ fn print_json(path: &Path, dump: &Dump) -> Result<(), Failure> {
     let field = |field: &Field| {
         json!({
             "position": field.position, "len": field.len, "name": field.name, "value": field.value,
-            "hex": hex(field_bytes(dump, field)),
+            "hex": hex::encode(field_bytes(dump, field)),
         })
     };
     output::line(json!({
@@ -150,13 +149,6 @@ fn rows(position: u64, bytes: &[u8]) -> Vec<String> {
         out.push(format!("  {at:08x}  {:<47}  {text}", spaced(chunk)));
     }
     out
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
 }
 
 fn spaced(bytes: &[u8]) -> String {

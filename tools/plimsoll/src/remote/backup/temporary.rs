@@ -2,25 +2,22 @@
 
 use super::file::parent;
 use crate::output::failure::{Exit, Failure};
+use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tempfile::TempDir;
 
 const PREFIX: &str = "plimsoll-backup-";
 /// Locked for as long as the directory's command runs.
 const LOCK: &str = "plimsoll-scratch.lock";
 
-fn made() -> MutexGuard<'static, Vec<PathBuf>> {
-    static MADE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
-    MADE.lock().unwrap_or_else(PoisonError::into_inner)
-}
+static MADE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 /// From now on a signal deletes every [`Scratch`], and ends the command.
 pub(super) fn clean_up_on_interrupt() -> Result<(), Failure> {
     crate::signals::on_interrupt(|signal| {
-        let made = made();
+        let made = MADE.lock();
         for dir in &*made {
             // The other threads may still be adding files.
             while fs::remove_dir_all(dir)
@@ -50,7 +47,7 @@ impl Scratch {
         }
         // The error of the library would name a directory that the user has never heard of.
         rustix::fs::access(within, rustix::fs::Access::WRITE_OK)?;
-        let (mut made, private) = (made(), fs::Permissions::from_mode(0o700));
+        let (mut made, private) = (MADE.lock(), fs::Permissions::from_mode(0o700));
         let dir =
             tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(within)?;
         made.push(dir.path().to_owned());
@@ -69,7 +66,7 @@ impl Scratch {
 impl Drop for Scratch {
     /// After a signal this waits for the end, so that the deleted files are not reported as an error.
     fn drop(&mut self) {
-        drop(made());
+        drop(MADE.lock());
     }
 }
 

@@ -2,11 +2,11 @@
 
 use super::turns::{Limit, Turn, Work, together};
 use crate::output::failure::Failure;
+use parking_lot::{Condvar, Mutex};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// An already written file, and what is staged for it.
 #[derive(Debug)]
@@ -60,16 +60,12 @@ impl Merged {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn fail(&self, error: &io::Error) -> Failure {
         Failure::io("write to", self.path.display(), error)
     }
 
     fn append(&self) -> Result<(), Failure> {
-        let mut shared = self.lock();
+        let mut shared = self.shared.lock();
         shared.staged.extend_from_slice(&self.bytes);
         let mine = shared.round + 1;
         loop {
@@ -80,7 +76,7 @@ impl Merged {
                 return Ok(());
             }
             let Some(file) = shared.file.take() else {
-                shared = self.done.wait(shared).unwrap_or_else(PoisonError::into_inner);
+                self.done.wait(&mut shared);
                 continue;
             };
             let staged = std::mem::take(&mut shared.staged);
@@ -92,7 +88,7 @@ impl Merged {
             let position = shared.position;
             drop(shared);
             let written = file.write_all_at(&staged, position).and_then(|()| file.sync_data());
-            shared = self.lock();
+            shared = self.shared.lock();
             shared.position = position + staged.len() as u64;
             shared.file = Some(file);
             shared.over = round;

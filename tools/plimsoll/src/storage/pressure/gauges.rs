@@ -4,6 +4,7 @@ use super::broker::{self, Answers, Reserve, Teller};
 use super::usage::{Directory, measure};
 use crate::output::failure::Failure;
 use crate::storage::inspect::settle;
+use parking_lot::Mutex;
 use plimsoll::Limits;
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::{FileSystem, OsFileSystem};
@@ -12,8 +13,8 @@ use plimsoll::pressure::{DiskMonitor, DiskReading, MemoryMonitor, MemoryReading,
 use plimsoll::types::SizeClass;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How often a device is looked at, as a node does it.
@@ -85,7 +86,7 @@ impl Disk {
     fn sample(&self, report: &PoolReport) {
         let found = report.devices.iter().find(|found| found.device == self.monitor.device());
         let usage = found.and_then(|found| usage(found, &self.limits)).unwrap_or_default();
-        *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+        *self.usage.lock() = usage;
         self.monitor.sample(|| usage.counted_bytes);
         // Nothing is written. The mount's flags would not do: ext4 keeps them when an error has made it read-only.
         let is_read_only = |dir: &PathBuf| {
@@ -96,7 +97,7 @@ impl Disk {
     }
 
     fn reserve(&self, answers: &Answers) -> Reserve {
-        let usage = *self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let usage = *self.usage.lock();
         let target = usage.kept_back_bytes;
         let own = Reserve { held: target.saturating_sub(usage.missing_bytes), target };
         broker::reserve(&self.dirs, &answers.told).unwrap_or(own)
@@ -169,16 +170,16 @@ impl Gauges {
         let (answers, last) = (Arc::clone(&self.answers), Arc::clone(&self.directories));
         repeat("usage", interval, move || {
             let begun = SystemClock.elapsed();
-            let told = answers.lock().unwrap_or_else(PoisonError::into_inner).told.clone();
+            let told = answers.lock().told.clone();
             let directories = measure(&engine::pool(&OsFileSystem, &dirs, &settle), &limits, &told);
-            *last.lock().unwrap_or_else(PoisonError::into_inner) = directories;
+            *last.lock() = directories;
             // Reading a large directory must not keep its disk busy.
             std::thread::sleep(SystemClock.elapsed().saturating_sub(begun) * 20);
         })?;
         let (dirs, last) = (self.dirs.clone(), Arc::clone(&self.answers));
         repeat("brokers", every, move || {
             let answers = broker::ask(&dirs);
-            *last.lock().unwrap_or_else(PoisonError::into_inner) = answers;
+            *last.lock() = answers;
         })
     }
 
@@ -186,7 +187,7 @@ impl Gauges {
     pub(crate) fn look(&self) -> Look {
         let now = self.clock.elapsed();
         let since = now.saturating_sub(self.begun);
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.answers.lock();
         let mut disks: Vec<DiskReading> =
             self.disks.iter().map(|disk| disk.monitor.reading(now)).collect();
         let mut memory = self.memory.reading(now);
@@ -199,7 +200,7 @@ impl Gauges {
             reserves: self.disks.iter().map(|disk| disk.reserve(&answers)).collect(),
             silent_brokers: answers.silent.clone(),
             disks,
-            directories: self.directories.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            directories: self.directories.lock().clone(),
             memory,
             rates_over: (since >= NO_RATE_BEFORE).then_some(since),
             watched: self.watched,
