@@ -202,7 +202,7 @@ impl Client {
     /// The problems of each queue, the worst first.
     ///
     /// # Errors
-    /// The broker does not answer, or is too old to know them.
+    /// The broker does not answer.
     pub async fn concerns(&self) -> Result<BTreeMap<String, Vec<String>>, Error> {
         let (mut all, mut offset) = (BTreeMap::new(), 0);
         loop {

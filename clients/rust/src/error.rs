@@ -214,7 +214,7 @@ impl Error {
         self.0.status.is_none() && !self.is_unknown()
     }
 
-    /// The broker is too old for the route of this request, or a proxy does not let it pass.
+    /// A proxy does not let the route of this request pass, or leads it elsewhere.
     pub(crate) fn lacks_route(&self) -> bool {
         let refused = matches!(self.0.status, Some(300..=407 | 415 | 501));
         self.code() == Some("NOT_FOUND") || (self.is_foreign() && refused)

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::error::{Advice, Error};
 use crate::message::{Message, millis, number};
 use crate::queue::Queue;
-use crate::transport::{Ask, Lane, Reply, check_name, segment};
+use crate::transport::{Ask, Lane, Reply, check_name, queue_path, segment};
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -151,9 +151,7 @@ impl Client {
 #[allow(clippy::missing_errors_doc, reason = "they are the same for all")]
 impl Queue {
     fn schedules_path(&self) -> Result<String, Error> {
-        check_name(&self.name)?;
-        // A broker of version 0.2.0 knows only the plural.
-        Ok(format!("/api/v1/queues/{}/schedules", segment(&self.name)))
+        Ok(queue_path(&self.name)? + "/schedules")
     }
 
     async fn ask_schedule(

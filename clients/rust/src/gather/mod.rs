@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
-/// How long each queue's own route is used after the broker, or a proxy, did not know the one for many queues.
+/// How long each queue's own route is used after a proxy has refused the one for many queues.
 const APART: Duration = Duration::from_secs(300);
 /// How much longer than its request a caller waits: the request knows better whether anything was sent.
 const GRACE: Duration = Duration::from_millis(25);

@@ -2,7 +2,7 @@
 
 use super::settings::{Settings, fields};
 use super::{Declared, Queue, QueueConfig, QueueSettings};
-use crate::error::{Advice, Error};
+use crate::error::Error;
 use crate::transport::{Ask, Lane, Reply, queue_path};
 use http::Method;
 use serde::Serialize;
@@ -62,12 +62,7 @@ impl Queue {
     async fn replace(&self, settings: &impl Settings, revision: u64) -> Result<Declared, Error> {
         let now = self.settings().await?;
         let changes = settings.beside(&now).map_err(|error| Error::invalid(&error))?;
-        let reply = self.patch(&changes, Some(revision)).await?;
-        if reply.status == 405 {
-            self.put(settings, Some(revision)).await
-        } else {
-            declared(&reply)
-        }
+        declared(&self.patch(&changes, Some(revision)).await?)
     }
 
     /// Changes the settings that `changes` names, and no others. `changes` is a JSON object in which null means the default. With
@@ -91,14 +86,7 @@ impl Queue {
         let Value::Object(changes) = changes else {
             return Err(Error::invalid(&"expected the changed settings as a JSON object"));
         };
-        let reply = self.patch(&changes, revision).await?;
-        if reply.status != 405 {
-            return declared(&reply);
-        }
-        // An older broker takes only all settings together. The revision guards against a change in between.
-        let now = self.show().await?;
-        let settings = now.settings.with(changes).map_err(|why| Error::new(Advice::Fix, why))?;
-        self.put(&settings, Some(revision.unwrap_or(now.summary.revision))).await
+        declared(&self.patch(&changes, revision).await?)
     }
 
     async fn put(&self, settings: &impl Settings, at: Option<u64>) -> Result<Declared, Error> {

@@ -118,7 +118,7 @@ impl Queue {
     /// Deletes the dead messages, and no others.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` if the broker is too old for this; nothing is deleted then.
+    /// Those of [`Queue`].
     pub async fn purge_dead(&self) -> Result<Purged, Error> {
         self.ask(Method::POST, "/purge", Some(json!({ "only": "dead" }))).await?.read()
     }
@@ -209,7 +209,7 @@ impl Queue {
     /// the queue that they died in.
     ///
     /// # Errors
-    /// Those of [`Queue`], and `INVALID_REQUEST` if the broker is too old for `to`; nothing is moved then.
+    /// Those of [`Queue`].
     pub async fn redrive_to(&self, ids: Option<&[u64]>, to: Option<&str>) -> Result<Moved, Error> {
         let ids = ids.map(|ids| ids.iter().map(u64::to_string).collect::<Vec<_>>());
         let mut asked = ids.map_or_else(|| json!({ "all": true }), |ids| json!({ "ids": ids }));
@@ -222,7 +222,7 @@ impl Queue {
     /// One message, wherever it stands, without leasing it.
     ///
     /// # Errors
-    /// `MESSAGE_NOT_FOUND` if it never existed or is finished; `NOT_FOUND` if the broker is too old for this.
+    /// `MESSAGE_NOT_FOUND` if it never existed or is finished.
     pub async fn message(&self, id: u64) -> Result<Found, Error> {
         self.ask(Method::GET, &format!("/messages/{id}"), None).await?.read()
     }
@@ -230,7 +230,7 @@ impl Queue {
     /// What became of a message, with the result of its ack: the JSON of `GET …/messages/{id}/result`.
     ///
     /// # Errors
-    /// `MESSAGE_NOT_FOUND` if nothing is known of it; `NOT_FOUND` if the broker is too old for this.
+    /// `MESSAGE_NOT_FOUND` if nothing is known of it.
     pub async fn outcome(&self, id: u64) -> Result<serde_json::Value, Error> {
         self.ask(Method::GET, &format!("/messages/{id}/result"), None).await?.read()
     }
@@ -252,7 +252,7 @@ impl Queue {
     /// again. The consumer [is told](crate::Delivery::cancelled), and may still acknowledge it.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` if the broker is too old for this, and those of [`message`](Self::message).
+    /// Those of [`message`](Self::message).
     pub async fn cancel_running(&self, id: u64) -> Result<String, Error> {
         let below = format!("/messages/{id}?running=true");
         let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;

@@ -81,7 +81,7 @@ pub struct SearchPage {
     pub scanned: u64,
     /// How many it has passed over because their records are damaged.
     pub unreadable: u64,
-    /// Whether [`Search::whole`] has left out a message that has the text. None from an older broker.
+    /// Whether [`Search::whole`] has left out a message that has the text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_inside: Option<bool>,
     /// For [`Search::after`]. None when the search has ended.
@@ -189,7 +189,7 @@ impl Queue {
     /// One step of a list or a search. Go on with [`Search::after`] until there is no [`next`](SearchPage::next).
     ///
     /// # Errors
-    /// Those of [`Queue`]; `NOT_FOUND` if the broker is too old for this.
+    /// Those of [`Queue`].
     pub async fn search(&self, search: &Search) -> Result<SearchPage, Error> {
         let pair = |(field, value): (&&str, &String)| {
             format!("{field}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))

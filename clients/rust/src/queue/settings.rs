@@ -159,27 +159,6 @@ pub(super) trait Settings: Serialize + Default {
 
 impl Settings for QueueSettings {}
 
-impl QueueSettings {
-    /// These settings with some of them changed; null means the default.
-    ///
-    /// # Errors
-    /// One of them is unknown or has the wrong type.
-    pub(super) fn with(&self, changes: Map<String, Value>) -> Result<Self, String> {
-        let fail = |error: serde_json::Error| error.to_string();
-        let mut all = fields(self).map_err(fail)?;
-        for (name, value) in changes {
-            if !all.contains_key(&name) {
-                return Err(format!("there is no setting {name:?}"));
-            }
-            match value {
-                Value::Null => all.remove(&name),
-                value => all.insert(name, value),
-            };
-        }
-        serde_json::from_value(all.into()).map_err(fail)
-    }
-}
-
 pub(super) fn fields(settings: &impl Settings) -> serde_json::Result<Map<String, Value>> {
     serde_json::from_value(serde_json::to_value(settings)?)
 }
@@ -203,15 +182,6 @@ mod tests {
             json!({"max_attempts": 3, "overflow": "drop_oldest", "dead_letter_queue": "dead"});
         assert_eq!(asked, expected);
         assert_eq!(serde_json::from_value::<QueueSettings>(asked).unwrap(), settings);
-    }
-
-    #[test]
-    fn a_switch_that_an_older_broker_lacks_is_sent_only_when_it_is_turned() {
-        let defaults = QueueSettings::default();
-        assert_eq!(defaults.beside(&Map::new()).unwrap(), Map::new());
-        let turned = QueueSettings { tenant_fairness: false, adaptive_prefetch: true, ..defaults };
-        let expected = json!({"tenant_fairness": false, "adaptive_prefetch": true});
-        assert_eq!(turned.asked().unwrap(), expected);
     }
 
     #[test]

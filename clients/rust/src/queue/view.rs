@@ -95,7 +95,7 @@ pub struct QueueView {
     /// Acknowledged messages since the broker's start.
     #[serde(default, deserialize_with = "known")]
     pub acked: u64,
-    /// All that happened to its messages since the broker's start; none from a broker of version 0.1.0.
+    /// All that happened to its messages since the broker's start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<Totals>,
     /// What became of its messages; none while there is trouble, and from a broker before 0.5.0.
@@ -229,7 +229,7 @@ pub struct Explained {
     /// Problems that hold nothing up.
     #[serde(default)]
     pub also: Vec<Waits>,
-    /// The problems among all these, the worst first; none from an older broker.
+    /// The problems among all these, the worst first.
     #[serde(default)]
     pub concerns: Vec<String>,
     /// What a receive would be told now; none if it would get a message.

@@ -81,12 +81,6 @@ impl Delivery {
         self.credit.as_ref()
     }
 
-    /// Lets its subscription receive another message in its place. The lease is kept.
-    #[doc(hidden)]
-    pub fn release_credit(&mut self) {
-        self.credit = None;
-    }
-
     /// What names this delivery to the broker. With it another process can say that it is done, see
     /// [`Queue::ack`](crate::Queue::ack).
     #[must_use]
@@ -121,13 +115,7 @@ impl Delivery {
     async fn settle(self, verb: &str, mut body: Value) -> Result<Settled, Error> {
         body["receipt"] = self.receipt().into();
         self.may_settle().await;
-        let mut result = settle(self.held.queue(), verb, &body).await;
-        // An older broker refuses this field.
-        if result.as_ref().is_err_and(|error| error.status() == Some(400))
-            && body.as_object_mut().is_some_and(|fields| fields.remove("trace").is_some())
-        {
-            result = settle(self.held.queue(), verb, &body).await;
-        }
+        let result = settle(self.held.queue(), verb, &body).await;
         self.ended(result)
     }
 
@@ -168,18 +156,12 @@ impl Delivery {
     /// Gives the message back for `time`, without using an attempt or holding others.
     ///
     /// # Errors
-    /// As [`ack`](Self::ack). The status 400 if a broker before 0.3.0 leads the queue: the message is then still leased.
+    /// As [`ack`](Self::ack).
     #[doc(hidden)]
-    pub async fn postpone(&mut self, time: Duration, error: String) -> Result<Settled, Error> {
-        let (hold_ms, error) = (millis(time).clamp(1, 86_400_000), short(error));
-        let body =
-            json!({ "receipt": self.receipt(), "hold_ms": hold_ms, "alone": true, "error": error });
-        self.may_settle().await;
-        let settled = settle(self.held.queue(), "nack", &body).await?;
-        if let Some(credit) = self.credit.take() {
-            credit.settled();
-        }
-        Ok(settled)
+    pub async fn postpone(self, time: Duration, error: &str) -> Result<Settled, Error> {
+        let mut nack = self.nack().hold(time).error(error);
+        nack.body["alone"] = true.into();
+        nack.await
     }
 
     /// Gives the message up: it is dead, whatever attempts are left. To be awaited, as [`ack`](Self::ack) is, with its

@@ -226,7 +226,7 @@ impl Feed {
         // Also if the subscription is dropped meanwhile: only an open stream can give its first messages back.
         let mut stream = match Stream::open(&self.queue, &self.ask, self.credit).await {
             Ok(stream) => stream,
-            // An older broker, or a proxy that refuses or buffers streams.
+            // A proxy that refuses or buffers streams.
             Err(error) if error.lacks_route() || error.is_unknown() => {
                 let is_cluster = self.queue.client.transport().count() > 1;
                 let is_node = is_cluster

@@ -283,22 +283,14 @@ async fn extend(
 
     // A connection that hangs must leave time for another try.
     let patience = length.map_or(PROGRESS_PATIENCE, |length| length / 4);
-    let mut progress = leases.progress(receipts);
-    let reply = loop {
-        let mut body = json!({ "receipts": receipts, "lease_ms": length.map(millis) });
-        let has_both = length.is_some() && progress.is_some();
-        if let Some(progress) = progress.take() {
-            body["progress"] = progress;
-        }
-        let reply =
-            queue.client.ask_within(request(queue.name(), "extend", &body)?, patience).await?;
-        match reply.status {
-            200 => break reply,
-            // An older broker refuses progress.
-            400 if has_both => {}
-            _ => return Err(reply.error()),
-        }
-    };
+    let mut body = json!({ "receipts": receipts, "lease_ms": length.map(millis) });
+    if let Some(progress) = leases.progress(receipts) {
+        body["progress"] = progress;
+    }
+    let reply = queue.client.ask_within(request(queue.name(), "extend", &body)?, patience).await?;
+    if reply.status != 200 {
+        return Err(reply.error());
+    }
     let Answer { cancelled } = reply.read().unwrap_or_default();
     cancelled.iter().filter_map(|nth| receipts.get(*nth)).for_each(|of| leases.cancel(of));
     Ok(())

@@ -1,15 +1,14 @@
-//! Settings that are changed, with brokers that know `PATCH` and with older ones.
+//! Settings that are changed.
 
-use super::scripted::{Answer, Asked, Server};
+use super::scripted::{Answer, Server};
 use crate::error::Advice;
 use crate::queue::QueueSettings;
 use serde_json::{Value, json};
 
 /// A queue at revision 7 with these settings.
-fn broker(settings: Value, knows_patch: bool) -> Server {
+fn broker(settings: Value) -> Server {
     Server::new(move |asked| match asked.method() {
-        "PATCH" if !knows_patch => Answer::error(405, "METHOD_NOT_ALLOWED"),
-        "PATCH" | "PUT" => Answer::Said(
+        "PATCH" => Answer::Said(
             200,
             json!({"name": "jobs", "result": "changed", "revision": 8, "settings": {}}),
         ),
@@ -33,7 +32,7 @@ fn last(server: &Server) -> (String, Option<String>, Value) {
 #[tokio::test(start_paused = true)]
 async fn a_change_names_only_what_it_changes() {
     let newer = json!({"max_attempts": 3, "lease_ms": 500, "newer_than_this_client": 5});
-    let server = broker(newer, true);
+    let server = broker(newer);
     let queue = server.client().queue("jobs");
     let changes = json!({"max_attempts": 4, "lease_ms": null});
     assert_eq!(queue.update(&changes, None).await.unwrap().result, "changed");
@@ -58,34 +57,10 @@ async fn a_change_keeps_what_a_later_broker_has_added_to_a_setting() {
         })
     };
     let hook = json!({"sender": "later", "secret": "(hidden)", "headers": [], "later": 2});
-    let server = broker(json!({"throttles": [throttle(1)], "webhook": hook, "later": 3}), true);
+    let server = broker(json!({"throttles": [throttle(1)], "webhook": hook, "later": 3}));
     let queue = server.client().queue("jobs");
     let mut config = queue.show().await.unwrap().config().unwrap();
     config.throttles[0].throttle.limits[0].count = 2;
     queue.change_config(&config, 7).await.unwrap();
     assert_eq!(last(&server).2, json!({"throttles": [throttle(2)]}));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_broker_gets_all_settings_at_the_revision_that_they_were_read_at() {
-    let server = broker(json!({"max_attempts": 3, "lease_ms": 500, "max_dead": 5}), false);
-    let queue = server.client().queue("jobs");
-    queue.update(&json!({"max_attempts": 4, "lease_ms": null}), None).await.unwrap();
-    let all = json!({"max_attempts": 4, "max_dead": 5});
-    assert_eq!(last(&server), ("PUT".into(), Some("\"7\"".into()), all));
-    queue.update(&json!({"max_dead": 6}), Some(2)).await.unwrap();
-    assert_eq!(last(&server).1, Some("\"2\"".into()));
-    let settings = QueueSettings { max_attempts: 9, ..QueueSettings::default() };
-    queue.change(&settings, 3).await.unwrap();
-    assert_eq!(last(&server), ("PUT".into(), Some("\"3\"".into()), json!({"max_attempts": 9})));
-    let before = server.asked().len();
-    for (changes, says) in [
-        (json!({"colour": "red"}), "there is no setting \"colour\""),
-        (json!({"lease_ms": "5s"}), "invalid type"),
-    ] {
-        let error = queue.update(&changes, None).await.unwrap_err();
-        assert_eq!(error.advice(), Advice::Fix);
-        assert!(error.to_string().contains(says), "{error}");
-    }
-    assert!(server.asked()[before..].iter().all(|asked: &Asked| asked.method() != "PUT"));
 }

@@ -83,7 +83,7 @@ async fn a_caller_that_leaves_or_is_wrong_takes_no_other_along() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_broker_or_a_strict_proxy_is_asked_for_the_new_routes_once() {
+async fn a_strict_proxy_is_asked_for_the_routes_of_many_queues_once() {
     for refusal in [Answer::error(404, "NOT_FOUND"), Answer::Said(403, json!("<html>"))] {
         let server = Server::new(echo).without_gathering(refusal);
         let client = server.client();

@@ -1,6 +1,6 @@
 //! The server. A script answers each request; what was asked is kept.
 //!
-//! A request for many queues comes to the script as one request for each of them. There are no streams, as in version 0.1.0.
+//! A request for many queues comes to the script as one request for each of them. There are no streams, as behind some proxies.
 
 use crate::client::Client;
 use crate::transport::{LINES, Transport, Wire, frames};

@@ -257,7 +257,7 @@ impl Address {
         if ask.lane == Lane::Stream {
             request = request.header(header::ACCEPT, HeaderValue::from_static(frames::MEDIA_TYPE));
         }
-        // Without it, the broker shows only the queue settings that version 0.2.0 knows.
+        // Without it, a broker of 0.4.0 may take this for an old command, and hide some queue settings.
         if ask.method == http::Method::GET {
             let agent = concat!("plimsoll-client/", env!("CARGO_PKG_VERSION"));
             request = request.header(header::USER_AGENT, HeaderValue::from_static(agent));

@@ -35,7 +35,7 @@ const BUSY_WITHIN: Duration = Duration::from_millis(250);
 const IDLE: Duration = Duration::from_secs(2);
 /// How long no connection is made after one has failed.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The same after a proxy or an older broker has responded.
+/// The same after a proxy has responded.
 const NOT_CLEAR: Duration = Duration::from_secs(300);
 /// How the broker writes a header of `/healthz`. A proxy drops the spaces (RFC 9112, 5.1).
 const MARK: &[u8] = b"\nplimsoll-direct:   yes";
@@ -224,7 +224,6 @@ impl Pool {
         if new.has_mark && new.is_reusable {
             // Already now, because a broker that is starting lets the next request wait.
             self.is_clear.store(true, Ordering::Relaxed);
-            // An older broker responds with 404.
             let head = new.exchange(self.head(&get(BINARY_PATH), UPGRADE).as_bytes()).await?;
             while new.fill(&mut BytesMut::new()).await? {}
             if head.status == 101 {

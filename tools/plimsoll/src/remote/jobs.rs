@@ -64,9 +64,7 @@ fn text_or(text: Option<&String>, default: &str) -> String {
 
 fn warn_of(missing_nodes: &[u32]) {
     for node in missing_nodes {
-        output::note(format_args!(
-            "node {node} is missing: it did not answer, or runs an earlier version"
-        ));
+        output::note(format_args!("node {node} is missing: it did not answer"));
     }
 }
 

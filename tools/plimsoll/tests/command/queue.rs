@@ -112,18 +112,6 @@ fn dead_messages_go_back_in_as_many_requests_as_that_takes() {
     let purged = run("purge letters --only-dead --yes").exits(0);
     assert_eq!(purged.text(), "deleted 3 messages of letters; 1 in flight\n");
     run("purge letters --only-dead --dead --yes").exits(2);
-    // As a broker of version 0.1.0 answers.
-    let older = scripted(|what, _| match what {
-        "GET /openapi.json" => {
-            let schemas = json!({"Purge": {"properties": {"dead": {}}}, "Redrive": {"properties": {"ids": {}}}});
-            (200, json!({"components": {"schemas": schemas}}).to_string())
-        }
-        _ => (400, json!({"code": "INVALID_REQUEST", "message": "in any words"}).to_string()),
-    });
-    for line in ["purge letters --only-dead --yes", "redrive letters --all --to review"] {
-        let told = support::run(&format!("queue --http1 --url {older} {line}"), Path::new(""));
-        told.exits(3).says(&["the broker is too old for --", "nothing was done"]);
-    }
 }
 
 #[test]
@@ -175,7 +163,6 @@ fn one_message_is_shown_and_cancelled() {
     let cancelled = run("cancel jobs 4").exits(0);
     assert_eq!(cancelled.text(), "message 4 of jobs is cancelled; it was delayed\n");
     run("cancel jobs 5").exits(3).says(&["a consumer has it"]);
-    run("message jobs 6").exits(3).says(&["this broker is too old"]);
 }
 
 #[test]

@@ -294,12 +294,8 @@ impl Sender<'_> {
 
     /// Says whether the broker has the tokens, limits and rates of the backup.
     async fn finish(&self) -> Result<bool, Failure> {
-        // From version 0.3 on, a cluster takes the tokens and serves the queues in one step.
-        let view = self.repeat(|| self.client.cluster()).await?;
-        let is_earlier =
-            |node: &Value| node["version"].as_str().is_none_or(|of| of.starts_with("0.2."));
-        let is_atomic = !view["node"].is_null()
-            && view["nodes"].as_array().is_some_and(|all| !all.iter().any(is_earlier));
+        // A cluster takes the tokens and serves the queues in one step.
+        let is_atomic = !self.repeat(|| self.client.cluster()).await?["node"].is_null();
         let (query, tries) = ([("backup", self.plan.name.clone())], std::cell::Cell::new(0));
         let finish = || {
             tries.set(tries.get() + 1);

@@ -169,12 +169,7 @@ impl Apply {
         if client.amqp_connections().await?["enabled"] == false {
             import.report.note("the broker", "it does not listen for AMQP; start it with --amqp");
         }
-        let cluster = client.cluster().await?;
-        let needed = plimsoll_broker::api::Feature::AmqpArguments.format();
-        if cluster["format"].as_u64().is_some_and(|format| format < u64::from(needed)) {
-            return Err(self.wrong("upgrade all nodes of the cluster first"));
-        }
-        let is_cluster = !cluster["node"].is_null();
+        let is_cluster = !client.cluster().await?["node"].is_null();
         let steps = rabbitmq::check_room(&import, (&queues, &routing), is_cluster)
             .and_then(|()| rabbitmq::plan(&import, &queues));
         Ok((steps.map_err(|why| self.wrong(&why))?, import.report))

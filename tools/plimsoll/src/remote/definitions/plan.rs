@@ -364,10 +364,7 @@ impl File {
             let change = match old {
                 None => {
                     differs.iter_mut().for_each(|of| of.1 = Value::Null);
-                    // An older broker would refuse the names of these.
-                    let newer = QueueConfig::omitted_defaults();
-                    let named = fields(settings).filter(|of| newer.get(of.0) != Some(of.1));
-                    Change::Declare(named.map(|(name, of)| (name, of.clone())).collect())
+                    Change::Declare(settings.clone())
                 }
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {

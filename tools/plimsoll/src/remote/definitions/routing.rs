@@ -10,11 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub(super) async fn fetch(client: &Client, only_durable: bool) -> Result<Routing, Failure> {
-    match client.routing(only_durable).await {
-        // An earlier version.
-        Err(error) if error.code() == Some("NOT_FOUND") => Ok(Routing::default()),
-        answer => crate::remote::amqp::read(&answer?),
-    }
+    crate::remote::amqp::read(&client.routing(only_durable).await?)
 }
 
 pub(super) fn step(is_added: bool, change: routing::Change) -> Step {

@@ -13,12 +13,7 @@ pub(super) type Schedules = BTreeMap<String, BTreeMap<String, ScheduleDefinition
 /// Those that the broker has.
 pub(super) async fn fetch(client: &Client) -> Result<Schedules, Failure> {
     let mut all = Schedules::new();
-    let listed = match client.schedules().await {
-        // An earlier version.
-        Err(error) if error.code() == Some("NOT_FOUND") => Vec::new(),
-        listed => listed?,
-    };
-    for of in listed {
+    for of in client.schedules().await? {
         let view = match client.queue(&of.queue).schedule(&of.name, 0).await {
             Err(error) if error.status() == Some(404) => continue,
             view => view?,

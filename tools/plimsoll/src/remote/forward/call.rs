@@ -5,7 +5,7 @@
 
 use super::Forward;
 use super::breaker::{Breaker, Ended, MOMENT, ROW, Step, Timing};
-use super::job::{Aside, Job, Report};
+use super::job::{Job, Report};
 use super::request::Template;
 use super::vendors;
 use super::verdict::{self, Outcome, Verdict};
@@ -20,7 +20,6 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -30,8 +29,6 @@ const READ_MAX: usize = 64 << 10;
 const QUOTED_MAX: usize = 200;
 /// With more keys, those without trouble start afresh.
 const LANES_MAX: usize = 10_000;
-/// The most messages that are aside.
-const ASIDE_MAX: usize = 256;
 
 /// The calls for one key, so that one customer's trouble does not stop the others.
 #[derive(Debug)]
@@ -70,7 +67,6 @@ pub(super) struct Caller<'a> {
     breaker: Breaker,
     /// Why the queue waits.
     error: Option<String>,
-    aside: Arc<Aside>,
     has_advised: bool,
 }
 
@@ -81,7 +77,6 @@ impl<'a> Caller<'a> {
         template: Template,
         view: QueueView,
     ) -> Self {
-        let room = ASIDE_MAX.min(view.settings.max_in_flight as usize / 2);
         let throttles = view.throttles.iter().map(|of| &of.throttle).chain(&options.throttle);
         let limits = throttles.clone().flat_map(|of| &of.limits);
         let spacing = limits.filter_map(|of| of.per_ms.checked_div(of.count)).max().unwrap_or(0);
@@ -97,7 +92,6 @@ impl<'a> Caller<'a> {
             key: throttles.flat_map(|of| of.key.clone()).collect(),
             lanes: HashMap::new(),
             lanes_max: LANES_MAX,
-            aside: Arc::new(Aside { places: Semaphore::new(room), stop: SetOnce::new() }),
             breaker: Breaker::new(Instant::now()),
             error: None,
             settings: view.settings,
@@ -230,12 +224,11 @@ impl<'a> Caller<'a> {
         self.start(job, step);
     }
 
-    /// Gives back these deliveries and those that are aside, without using their attempts.
+    /// Gives back these deliveries without using their attempts.
     pub(super) fn give_back(&mut self, unread: Vec<Delivery>) {
         for delivery in unread {
             self.start(Job::new(delivery), Step::Settle(Verdict::Held));
         }
-        let _ = self.aside.stop.set(());
     }
 
     /// The calls that are left of the tightest budget of any key.
@@ -265,12 +258,11 @@ impl<'a> Caller<'a> {
     }
 
     fn postpone(&mut self, job: Job, time: Duration, was_called: bool) {
-        let aside = Arc::clone(&self.aside);
         self.tasks.spawn(async move {
-            let call = job.took;
-            let (report, nack) = job.postpone(time, &aside).await;
+            let (call, begun) = (job.took, Instant::now());
+            let report = job.postpone(time).await;
             // The delivery has taken about as long as the nack. An outage of the broker says nothing about its pace.
-            let took = call + nack.min(Duration::from_secs(1)) * 2;
+            let took = call + begun.elapsed().min(Duration::from_secs(1)) * 2;
             // A line for each further wait would flood the output.
             Event::Postponed((was_called || !report.is_settled()).then_some(report), took)
         });

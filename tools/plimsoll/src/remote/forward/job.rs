@@ -8,15 +8,6 @@ use plimsoll_client::{Delivery, Error, Nack, Settled};
 use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SetOnce};
-use tokio::time::{Instant, timeout};
-
-/// For messages that wait in flight, because a broker before 0.3.0 cannot postpone. Given back, each would be the next one again.
-#[derive(Debug)]
-pub(super) struct Aside {
-    pub(super) places: Semaphore,
-    pub(super) stop: SetOnce<()>,
-}
 
 #[derive(Debug)]
 pub(super) struct Job {
@@ -60,21 +51,11 @@ impl Job {
         report.after(settled)
     }
 
-    /// Lets others pass it for so long. Also returns how long the broker took.
-    pub(super) async fn postpone(mut self, time: Duration, aside: &Aside) -> (Report, Duration) {
-        let begun = Instant::now();
-        let postponed = self.delivery.postpone(time, self.error.clone().unwrap_or_default()).await;
-        if postponed.as_ref().err().and_then(Error::status) != Some(400) {
-            return (self.end(Verdict::Held, time).0.after(postponed), begun.elapsed());
-        }
-        let Ok(_place) = aside.places.try_acquire() else {
-            return (self.wait(time, Nack::hold).await, begun.elapsed());
-        };
-        self.delivery.release_credit();
-        let _ = timeout(time, aside.stop.wait()).await;
-        let woken = Instant::now();
-        let (report, delivery) = self.end(Verdict::Held, woken - begun);
-        (report.after(delivery.nack().hold(MOMENT).await), woken.elapsed())
+    /// Lets others pass it for so long.
+    pub(super) async fn postpone(self, time: Duration) -> Report {
+        let (report, delivery) = self.end(Verdict::Held, time);
+        let settled = delivery.postpone(time, report.error.as_deref().unwrap_or_default()).await;
+        report.after(settled)
     }
 
     /// Holds its key or the whole queue. `explain` shows the error.

@@ -1,7 +1,6 @@
 //! `plimsoll queue pause`, `resume`, `purge`, `reconcile` and `delete`.
 
 use super::dead::elsewhere;
-use super::failure::needs;
 use super::failure::removing;
 use crate::balance;
 use crate::output;
@@ -88,12 +87,7 @@ impl Purge {
             }
         }
         let purged = match self.only_dead {
-            true => match queue.purge_dead().await {
-                Ok(purged) => purged,
-                Err(error) => {
-                    return Err(needs(&queue, "--only-dead", ["Purge", "only"], error).await);
-                }
-            },
+            true => queue.purge_dead().await?,
             false => queue.purge(self.dead).await?,
         };
         if as_json {

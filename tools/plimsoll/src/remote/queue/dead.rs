@@ -1,6 +1,5 @@
 //! `plimsoll queue dead` and `redrive`.
 
-use super::failure::needs;
 use super::list::printable;
 use super::messages;
 use crate::output;
@@ -9,7 +8,7 @@ use crate::output::numbers::{count, size, thousands, whole};
 use crate::output::table::{Cell, Lean};
 use crate::storage::bytes_json::stamp;
 use clap::Args;
-use plimsoll_client::{Client, Dead as Letter, DeadPage, Error, Queue, Stay};
+use plimsoll_client::{Client, Dead as Letter, DeadPage, Queue, Stay};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -18,8 +17,6 @@ use std::collections::BTreeSet;
 const IDS_MAX: usize = 1_000;
 
 /// List the dead messages of a queue, and why each is dead
-///
-/// Older brokers only count them: see `plimsoll queue show`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -50,13 +47,13 @@ impl Dead {
             return super::search::dead_groups(&queue, as_json).await;
         }
         if self.payloads {
-            let messages = queue.peek_dead(self.after, self.count).await.map_err(without)?;
+            let messages = queue.peek_dead(self.after, self.count).await?;
             if as_json {
                 return messages.iter().try_for_each(|message| output::line(json!(message)));
             }
             return messages::print(&messages);
         }
-        let page = queue.dead(self.after, self.count).await.map_err(without)?;
+        let page = queue.dead(self.after, self.count).await?;
         if as_json {
             return output::line(json!(page));
         }
@@ -83,13 +80,6 @@ pub(super) async fn elsewhere(queue: &Queue) -> Result<(), Failure> {
         ));
     }
     Ok(())
-}
-
-/// An older broker has no such route, and says only `NOT_FOUND`.
-fn without(error: Error) -> Failure {
-    let lacks = error.code() == Some("NOT_FOUND");
-    let advice = if lacks { "; this broker only counts and purges dead messages" } else { "" };
-    Failure::from(error).and(advice)
 }
 
 async fn print(queue: &Queue, page: &DeadPage) -> Result<(), Failure> {
@@ -197,13 +187,7 @@ impl Redrive {
         sum: &mut Sum,
     ) -> Result<(), Failure> {
         loop {
-            let moved = queue.redrive_to(ids, self.to.as_deref()).await;
-            let moved = match moved {
-                Err(error) if self.to.is_some() => {
-                    return Err(needs(queue, "--to", ["Redrive", "to"], error).await);
-                }
-                moved => moved.map_err(without)?,
-            };
+            let moved = queue.redrive_to(ids, self.to.as_deref()).await?;
             // Without progress another request would change nothing.
             let goes_on = moved.more && moved.redriven > 0;
             sum.redriven += moved.redriven;

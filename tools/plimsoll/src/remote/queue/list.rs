@@ -34,11 +34,7 @@ impl List {
             ("DEAD", Lean::Right),
             ("STATE", Lean::Left),
         ];
-        let concerns = match client.concerns().await {
-            // A broker of version 0.1.0.
-            Err(error) if error.status() == Some(400) => Default::default(),
-            concerns => concerns?,
-        };
+        let concerns = client.concerns().await?;
         let row = |of: &QueueSummary| row(of, concerns.get(&of.name).map_or(&[], Vec::as_slice));
         table::print(&columns, queues.iter().map(row))?;
         // Too long for a cell: it names files and what is wrong with them.
@@ -79,11 +75,9 @@ fn row(queue: &QueueSummary, concerns: &[String]) -> Vec<Cell> {
 }
 
 fn state(queue: &QueueSummary, concerns: &[String]) -> (anstyle::Style, String) {
-    match (&queue.trouble, concerns) {
-        (Some(_), _) => (BAD, "trouble".to_owned()),
-        // An older broker names no concerns.
-        (None, []) if queue.paused => (ODD, "paused".to_owned()),
-        (None, _) => in_words(concerns),
+    match queue.trouble {
+        Some(_) => (BAD, "trouble".to_owned()),
+        None => in_words(concerns),
     }
 }
 

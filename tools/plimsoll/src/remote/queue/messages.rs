@@ -9,7 +9,7 @@ use crate::output::{self, BOLD, styled};
 use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_broker::api::job_name;
-use plimsoll_client::{Client, Error, Found, Origin, Stored, Trace};
+use plimsoll_client::{Client, Found, Origin, Stored, Trace};
 use serde_json::{Value, json};
 
 /// The number of characters of a payload, or of an error, that are shown.
@@ -58,7 +58,7 @@ pub(crate) struct Message {
 impl Message {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
-        // An older broker has none. Any other failure comes again with the message.
+        // A failure comes again with the message.
         let trace = queue.trace(self.id).await.ok().flatten();
         let job = if as_json { Vec::new() } else { search::about(&queue, self.id).await };
         let found = match queue.message(self.id).await {
@@ -67,12 +67,12 @@ impl Message {
                     Ok(outcome) if outcome["how"].is_string() => {
                         finished(outcome, &job, trace, as_json)
                     }
-                    // Nothing is known of it, or the broker is too old to keep outcomes.
+                    // Nothing is known of it.
                     Err(other) if other.status() != Some(404) => Err(other.into()),
                     _ => Err(error.into()),
                 };
             }
-            found => found.map_err(without)?,
+            found => found?,
         };
         if as_json {
             return output::line(with_trace(json!(found), trace));
@@ -148,11 +148,10 @@ impl Cancel {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
         let was = if self.running {
-            queue.cancel_running(self.id).await
+            queue.cancel_running(self.id).await?
         } else {
-            queue.cancel(self.id).await
+            queue.cancel(self.id).await?
         };
-        let was = was.map_err(without)?;
         if as_json {
             return output::line(json!({ "id": self.id.to_string(), "was": was }));
         }
@@ -160,13 +159,6 @@ impl Cancel {
         let (id, was) = (self.id, printable(if was == "in_flight" { running } else { &was }));
         output::line(format_args!("message {id} of {} is cancelled; it was {was}", self.queue))
     }
-}
-
-/// An older broker has no path for one message.
-fn without(error: Error) -> Failure {
-    let lacks = matches!(error.code(), Some("NOT_FOUND" | "METHOD_NOT_ALLOWED"));
-    let advice = if lacks { "; this broker is too old to look for one message" } else { "" };
-    Failure::from(error).and(advice)
 }
 
 /// What is known about a message beside its payload.

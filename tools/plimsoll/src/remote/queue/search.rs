@@ -81,14 +81,7 @@ impl Search {
         let (after, mut all) = (given(&self.after), SearchPage::default());
         all.next = Some(after.strip_prefix(INSIDE).unwrap_or(&after).to_owned());
         if !after.starts_with(INSIDE) {
-            match self.gather(queue, query.clone().whole(true), &mut all).await {
-                // An older broker knows neither whole values nor `=`. Any other mistake is refused again.
-                Err(error) if error.code() == Some("INVALID_REQUEST") => {
-                    let header = given(&self.header).replacen([':', '='], ":", 1);
-                    return self.gather(queue, query.header(header), &mut all).await.map(|()| all);
-                }
-                gathered => gathered?,
-            }
+            self.gather(queue, query.clone().whole(true), &mut all).await?;
             let may_have_more = all.more_inside.take() == Some(true) || self.after.is_some();
             if all.next.is_some() || self.text.is_none() || !may_have_more {
                 return Ok(all);
@@ -105,7 +98,7 @@ impl Search {
 
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
-        let all = self.find(&queue).await.map_err(without)?;
+        let all = self.find(&queue).await?;
         if as_json {
             return output::line(json!(all));
         }
@@ -213,7 +206,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
-        let was = client.queue(&self.queue).run_now(self.id).await.map_err(without)?;
+        let was = client.queue(&self.queue).run_now(self.id).await?;
         if as_json {
             return output::line(json!({ "id": self.id.to_string(), "was": was }));
         }
@@ -228,7 +221,7 @@ impl Run {
 
 /// `plimsoll queue dead --groups`.
 pub(super) async fn dead_groups(queue: &Queue, as_json: bool) -> Result<(), Failure> {
-    let all = queue.dead_groups().await.map_err(without)?;
+    let all = queue.dead_groups().await?;
     if as_json {
         return output::line(json!(all));
     }
@@ -252,10 +245,4 @@ pub(super) async fn dead_groups(queue: &Queue, as_json: bool) -> Result<(), Fail
     let more = if all.more { "counted; there are more" } else { "in all" };
     output::line(format_args!("{} {more}", count(all.total, "dead message")))?;
     if all.total == 0 { super::dead::elsewhere(queue).await } else { Ok(()) }
-}
-
-/// An older broker has no such route.
-fn without(error: Error) -> Failure {
-    let lacks = error.code() == Some("NOT_FOUND");
-    Failure::from(error).and(if lacks { "; this broker is too old for this" } else { "" })
 }

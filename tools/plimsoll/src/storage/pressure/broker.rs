@@ -23,7 +23,7 @@ pub(crate) struct Told {
     pub(super) dir: PathBuf,
     disk: Disk,
     memory: Memory,
-    pub(super) reserve: Option<Reserve>,
+    pub(super) reserve: Reserve,
     pub(super) usage: Option<UsageResponse>,
 }
 
@@ -61,9 +61,8 @@ struct Node {
 struct Data {
     disks: Vec<Disk>,
     memory: Memory,
-    /// Older brokers tell neither.
-    reserve_held_bytes: Option<u64>,
-    reserve_target_bytes: Option<u64>,
+    reserve_held_bytes: u64,
+    reserve_target_bytes: u64,
     usage: Option<UsageResponse>,
 }
 
@@ -131,8 +130,7 @@ fn told(node: Node, limits: Option<Limits>, holder: &Holder, dir: &Path) -> Opti
     let disk = data.disks.into_iter().find(ours)?;
     let max_delay = limits.map(|limits| limits.slow.max_delay);
     let teller = Teller { url: holder.url.clone(), max_delay };
-    let reserve = data.reserve_held_bytes.zip(data.reserve_target_bytes);
-    let reserve = reserve.map(|(held, target)| Reserve { held, target });
+    let reserve = Reserve { held: data.reserve_held_bytes, target: data.reserve_target_bytes };
     Some(Told {
         teller,
         dir: dir.to_owned(),
@@ -229,7 +227,7 @@ pub(crate) fn correct_memory(reading: &mut MemoryReading, all: &[Told]) -> Optio
 
 /// The sum of the reserves that brokers have in these directories.
 pub(crate) fn reserve(dirs: &[PathBuf], all: &[Told]) -> Option<Reserve> {
-    let each = all.iter().filter(|told| dirs.contains(&told.dir)).filter_map(|told| told.reserve);
+    let each = all.iter().filter(|told| dirs.contains(&told.dir)).map(|told| told.reserve);
     each.reduce(|sum, of| Reserve { held: sum.held + of.held, target: sum.target + of.target })
 }
 

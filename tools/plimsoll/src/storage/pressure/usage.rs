@@ -37,7 +37,7 @@ pub(super) fn measure(report: &PoolReport, limits: &Limits, told: &[Told]) -> Ve
                 continue;
             }
             let least = spares.usage(device.share(kept_back));
-            let reserve = told.and_then(|told| told.reserve).map(|reserve| reserve.held);
+            let reserve = told.map(|told| told.reserve.held);
             let reserve = reserve.unwrap_or(least.kept_back_bytes - least.missing_bytes);
             let usage = read_disk_usage(&dir, reserve).map_err(|error| error.to_string());
             let usage = usage.map(|usage| UsageResponse::new(&usage, Duration::ZERO));
