@@ -6,7 +6,7 @@ use crate::publish::Published;
 use crate::queue::Queue;
 use serde::{Deserialize, Serialize};
 
-/// What a follower says of its group. The queue needs the setting [`groups`](crate::QueueConfig::groups).
+/// What a follower says of its group. The queue needs the setting [`groups`](crate::QueueSettings::groups).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Group {
     name: String,

@@ -111,11 +111,11 @@ pub use pacer::{NotReady, PacedBy, Pacer};
 pub use publish::{Dropped, Published, Publisher, PublisherBuilder, Tally};
 pub use queue::{
     Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, DeliveryMode,
-    Explained, Found, MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings,
-    QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Explained, Found, MissingOrderingKey, Overflow, Purged, Queue, QueueSettings, QueueSummary,
+    QueueView, Redriven, Stay, Totals, Waits,
 };
 pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
-pub use queue::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};
+pub use queue::{HeaderFilter, QueueThrottle, Webhook, WhenDuplicate};
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
 pub use schedule::{Missed, Schedule, ScheduleRun, ScheduleView};
 pub use throttle::{

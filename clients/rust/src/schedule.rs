@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::error::{Advice, Error};
 use crate::message::{Message, millis, number};
+use crate::publish::Published;
 use crate::queue::Queue;
 use crate::transport::{Ask, Lane, Reply, check_name, queue_path, segment};
 use http::Method;
@@ -213,14 +214,8 @@ impl Queue {
         self.ask_schedule(Method::POST, (name, "/resume"), String::new()).await?.read()
     }
 
-    /// Publishes a schedule's message now, and returns its id. If an unfinished message has its unique key, it is that message's id.
-    pub async fn run_schedule(&self, name: &str) -> Result<u64, Error> {
-        Ok(self.run_schedule_once(name).await?.0)
-    }
-
-    /// The same, and says whether a unique key has dropped the message.
-    #[doc(hidden)]
-    pub async fn run_schedule_once(&self, name: &str) -> Result<(u64, bool), Error> {
+    /// Publishes a schedule's message now. If an unfinished message has its unique key, it returns that message's id, as a duplicate.
+    pub async fn run_schedule(&self, name: &str) -> Result<Published, Error> {
         #[derive(Deserialize)]
         struct Ran {
             #[serde(deserialize_with = "number")]
@@ -230,7 +225,7 @@ impl Queue {
         }
         let ran: Ran =
             self.ask_schedule(Method::POST, (name, "/run"), String::new()).await?.read()?;
-        Ok((ran.id, ran.duplicate))
+        Ok(Published { id: ran.id, duplicate: ran.duplicate })
     }
 
     /// Deletes a schedule. Its messages stay.

@@ -1,82 +1,9 @@
-//! All settings of a queue, in types that can grow.
+//! The types of those queue settings that have several parts or values.
 
-use super::QueueSettings;
-use super::settings::Settings;
-use crate::error::Error;
-use crate::throttle::{Key, Throttle};
+use crate::throttle::Throttle;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::fmt;
-use std::ops::{Deref, DerefMut};
-
-/// All settings of a queue. It dereferences to [`QueueSettings`], which has the older ones.
-///
-/// ```
-/// use plimsoll_client::{Key, QueueConfig};
-///
-/// # async fn example(jobs: plimsoll_client::Queue) -> Result<(), plimsoll_client::Error> {
-/// let mut config = QueueConfig::default();
-/// config.max_attempts = 3;
-/// config.unique_key = vec![Key::header("page")];
-/// jobs.declare_config(&config).await?;
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct QueueConfig {
-    /// The older settings.
-    #[serde(flatten)]
-    pub base: QueueSettings,
-    /// At most 8 throttles that apply whatever the workers declare.
-    pub throttles: Vec<QueueThrottle>,
-    /// Lets signed webhooks in without a token.
-    pub webhook: Option<Webhook>,
-    /// A message is a repeat if an unfinished one of its tenant has the same key. It is fixed when the queue is declared.
-    pub unique_key: Vec<Key>,
-    /// What a publish does whose unique key is taken.
-    pub when_duplicate: WhenDuplicate,
-    /// The most messages in flight with the same concurrency key, at most 100,000; 0 for no such limit.
-    pub max_in_flight_per_key: u32,
-    /// The key that `max_in_flight_per_key` counts by; the fairness key if this is empty.
-    pub concurrency_key: Vec<Key>,
-    /// A message without a delay is not delivered before the RFC 3339 time in this header.
-    pub delay_header: Option<String>,
-    /// The most messages that are ready; `overflow` says what happens beyond that.
-    pub max_ready: Option<u64>,
-    /// The most bytes of these messages; 0 for no limit.
-    pub max_ready_bytes: u64,
-    /// Whether a message that is dropped to make room is kept as dead, also without a dead-letter queue.
-    pub dead_letter_dropped: bool,
-    /// The largest payload, 32 KiB to 32 MiB; 0 for the broker's default. Publishers also set [`payload_max`](crate::ClientBuilder::payload_max).
-    pub max_payload_bytes: u64,
-    /// Whether it takes new [groups](crate::Group). Open ones go on when it is turned off.
-    pub groups: bool,
-}
-
-impl Settings for QueueConfig {}
-
-impl QueueConfig {
-    pub(super) fn read(base: &QueueSettings, others: &Map<String, Value>) -> Result<Self, Error> {
-        let others = Self::deserialize(others).map_err(|error| Error::invalid(&error))?;
-        Ok(Self { base: base.clone(), ..others })
-    }
-}
-
-impl Deref for QueueConfig {
-    type Target = QueueSettings;
-
-    fn deref(&self) -> &QueueSettings {
-        &self.base
-    }
-}
-
-impl DerefMut for QueueConfig {
-    fn deref_mut(&mut self) -> &mut QueueSettings {
-        &mut self.base
-    }
-}
 
 /// What a publish does if an unfinished message has its unique key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

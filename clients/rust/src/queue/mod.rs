@@ -6,13 +6,13 @@ mod search;
 mod settings;
 mod view;
 
-pub use config::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};
+pub use config::{HeaderFilter, QueueThrottle, Webhook, WhenDuplicate};
 pub use search::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
     Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found,
-    Moved, Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
 };
 
 use crate::client::Client;
@@ -69,8 +69,7 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn show(&self) -> Result<QueueView, Error> {
-        let reply = self.ask(Method::GET, "", None).await?;
-        Ok(QueueView { other_settings: change::other_settings(&reply)?, ..reply.read()? })
+        self.ask(Method::GET, "", None).await?.read()
     }
 
     /// Why its publishers and receivers wait.
@@ -193,7 +192,7 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn redrive(&self, ids: &[u64]) -> Result<Redriven, Error> {
-        self.redrive_to(Some(ids), None).await.map(Redriven::from)
+        self.redrive_to(Some(ids), None).await
     }
 
     /// Makes all its dead messages ready again, with no attempts counted. From a dead-letter queue they go back to the queues that
@@ -202,7 +201,7 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn redrive_all(&self) -> Result<Redriven, Error> {
-        self.redrive_to(None, None).await.map(Redriven::from)
+        self.redrive_to(None, None).await
     }
 
     /// Makes dead messages ready again: those with these ids, at most 1,000, or all of them. They go to the queue `to`, or else to
@@ -210,7 +209,11 @@ impl Queue {
     ///
     /// # Errors
     /// Those of [`Queue`].
-    pub async fn redrive_to(&self, ids: Option<&[u64]>, to: Option<&str>) -> Result<Moved, Error> {
+    pub async fn redrive_to(
+        &self,
+        ids: Option<&[u64]>,
+        to: Option<&str>,
+    ) -> Result<Redriven, Error> {
         let ids = ids.map(|ids| ids.iter().map(u64::to_string).collect::<Vec<_>>());
         let mut asked = ids.map_or_else(|| json!({ "all": true }), |ids| json!({ "ids": ids }));
         if let Some(to) = to {

@@ -1,11 +1,12 @@
 //! The settings of a queue.
 
+use super::{QueueThrottle, Webhook, WhenDuplicate};
 use crate::throttle::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The older settings of a queue. [`QueueConfig`](super::QueueConfig) has all.
+/// The settings of a queue. Later versions add fields, so end a literal with a base value.
 ///
 /// ```
 /// use plimsoll_client::QueueSettings;
@@ -61,6 +62,33 @@ pub struct QueueSettings {
     pub tenant_fairness: bool,
     /// A consumer whose handlers fail or time out gets fewer messages at once, until it acknowledges again.
     pub adaptive_prefetch: bool,
+    /// At most 8 throttles that apply whatever the workers declare.
+    pub throttles: Vec<QueueThrottle>,
+    /// Lets signed webhooks in without a token.
+    pub webhook: Option<Webhook>,
+    /// A message is a repeat if an unfinished one of its tenant has the same key. It is fixed when the queue is declared.
+    pub unique_key: Vec<Key>,
+    /// What a publish does whose unique key is taken.
+    pub when_duplicate: WhenDuplicate,
+    /// The most messages in flight with the same concurrency key, at most 100,000; 0 for no such limit.
+    pub max_in_flight_per_key: u32,
+    /// The key that `max_in_flight_per_key` counts by; the fairness key if this is empty.
+    pub concurrency_key: Vec<Key>,
+    /// A message without a delay is not delivered before the RFC 3339 time in this header.
+    pub delay_header: Option<String>,
+    /// The most messages that are ready; `overflow` says what happens beyond that.
+    pub max_ready: Option<u64>,
+    /// The most bytes of these messages; 0 for no limit.
+    pub max_ready_bytes: u64,
+    /// Whether a message that is dropped to make room is kept as dead, also without a dead-letter queue.
+    pub dead_letter_dropped: bool,
+    /// The largest payload, 32 KiB to 32 MiB; 0 for the broker's default. Publishers also set [`payload_max`](crate::ClientBuilder::payload_max).
+    pub max_payload_bytes: u64,
+    /// Whether it takes new [groups](crate::Group). Open ones go on when it is turned off.
+    pub groups: bool,
+    /// What this client has no field for, such as the settings of a later broker.
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// What an ordered queue does with a message that lacks its key.
@@ -125,23 +153,38 @@ impl Default for QueueSettings {
             result_retention_ms: 0,
             tenant_fairness: true,
             adaptive_prefetch: false,
+            throttles: Vec::new(),
+            webhook: None,
+            unique_key: Vec::new(),
+            when_duplicate: WhenDuplicate::Keep,
+            max_in_flight_per_key: 0,
+            concurrency_key: Vec::new(),
+            delay_header: None,
+            max_ready: None,
+            max_ready_bytes: 0,
+            dead_letter_dropped: false,
+            max_payload_bytes: 0,
+            groups: false,
+            unknown: Map::new(),
         }
     }
 }
 
-/// Some or all settings of a queue, as a JSON object.
-pub(super) trait Settings: Serialize + Default {
-    /// The settings that differ from the defaults. A broker refuses settings that it does not know, so an older broker takes
-    /// these as long as they do not use anything newer.
-    fn asked(&self) -> serde_json::Result<serde_json::Value> {
+impl QueueSettings {
+    /// The settings that differ from the defaults. A broker refuses those that it does not know.
+    pub(super) fn asked(&self) -> serde_json::Result<Value> {
         let (mut asked, defaults) = (fields(self)?, fields(&Self::default())?);
         asked.retain(|name, value| defaults.get(name) != Some(value));
+        // That is a state of the queue, which nobody can declare.
+        asked.remove("restoring");
         Ok(asked.into())
     }
 
-    /// The settings that differ from those that the queue has now. A setting that its broker does not know counts as the
-    /// default.
-    fn beside(&self, now: &Map<String, Value>) -> serde_json::Result<Map<String, Value>> {
+    /// The settings that differ from those that the queue has now. The broker leaves out some that have their default.
+    pub(super) fn beside(
+        &self,
+        now: &Map<String, Value>,
+    ) -> serde_json::Result<Map<String, Value>> {
         let defaults = fields(&Self::default())?;
         let mut wanted = fields(self)?;
         wanted.retain(|name, value| now.get(name).or_else(|| defaults.get(name)) != Some(value));
@@ -157,9 +200,7 @@ pub(super) trait Settings: Serialize + Default {
     }
 }
 
-impl Settings for QueueSettings {}
-
-pub(super) fn fields(settings: &impl Settings) -> serde_json::Result<Map<String, Value>> {
+fn fields(settings: &QueueSettings) -> serde_json::Result<Map<String, Value>> {
     serde_json::from_value(serde_json::to_value(settings)?)
 }
 
@@ -185,8 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_are_newer_than_this_client_are_read_over() {
+    fn settings_that_are_newer_than_this_client_are_kept() {
         let settings: QueueSettings = serde_json::from_str(r#"{"lease_ms":5,"new":1}"#).unwrap();
         assert_eq!((settings.lease_ms, settings.max_attempts), (5, 5));
+        assert_eq!(settings.asked().unwrap(), json!({"lease_ms": 5, "new": 1}));
     }
 }

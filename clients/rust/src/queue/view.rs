@@ -1,11 +1,9 @@
 //! What the broker says about queues, and the results of calls. As JSON these types look as the broker writes them.
 
-use super::{QueueConfig, QueueSettings};
-use crate::error::Error;
+use super::QueueSettings;
 use crate::message::{Stored, as_text, number};
 use crate::throttle::ActiveThrottle;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
 
 /// How many messages a queue holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,9 +69,6 @@ pub struct QueueView {
     pub summary: QueueSummary,
     /// Its settings.
     pub settings: QueueSettings,
-    /// Its settings that [`QueueSettings`] has no field for, as the broker wrote them. They are not serialized.
-    #[serde(skip)]
-    pub other_settings: Map<String, Value>,
     /// Ready and in flight; what `max_queue_depth` bounds; unknown, and 0 here, while there is trouble.
     #[serde(default, deserialize_with = "known")]
     pub depth: u64,
@@ -107,16 +102,6 @@ pub struct QueueView {
     /// Whether [`Counts::throttled`] covers all messages. The broker reads a backlog only as far as receivers need.
     #[serde(default)]
     pub throttled_whole: bool,
-}
-
-impl QueueView {
-    /// All its settings that this client knows.
-    ///
-    /// # Errors
-    /// A setting has a value that only a later client knows.
-    pub fn config(&self) -> Result<QueueConfig, Error> {
-        QueueConfig::read(&self.settings, &self.other_settings)
-    }
 }
 
 /// A queue's confirmed messages, and where they are now. It survives restarts and failovers.
@@ -188,9 +173,6 @@ pub struct Declared {
     /// A sentence for each setting that others keep from working as it says.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// Its settings that [`QueueSettings`] has no field for, as the broker wrote them. They are not serialized.
-    #[serde(skip)]
-    pub other_settings: Map<String, Value>,
 }
 
 /// What a purge took.
@@ -286,25 +268,9 @@ pub struct DeadPage {
 }
 
 /// What a redrive did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Redriven {
-    /// So many are ready again.
-    pub redriven: u64,
-    /// So many are dead still.
-    pub dead: u64,
-}
-
-impl From<Moved> for Redriven {
-    fn from(moved: Moved) -> Self {
-        Self { redriven: moved.redriven, dead: moved.dead }
-    }
-}
-
-/// The result of a redrive that may move messages to other queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Moved {
+pub struct Redriven {
     /// How many messages are ready again, here or in the queue that they moved to.
     pub redriven: u64,
     /// How many messages are still dead in this queue.

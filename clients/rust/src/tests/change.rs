@@ -59,8 +59,8 @@ async fn a_change_keeps_what_a_later_broker_has_added_to_a_setting() {
     let hook = json!({"sender": "later", "secret": "(hidden)", "headers": [], "later": 2});
     let server = broker(json!({"throttles": [throttle(1)], "webhook": hook, "later": 3}));
     let queue = server.client().queue("jobs");
-    let mut config = queue.show().await.unwrap().config().unwrap();
-    config.throttles[0].throttle.limits[0].count = 2;
-    queue.change_config(&config, 7).await.unwrap();
+    let mut settings = queue.show().await.unwrap().settings;
+    settings.throttles[0].throttle.limits[0].count = 2;
+    queue.change(&settings, 7).await.unwrap();
     assert_eq!(last(&server).2, json!({"throttles": [throttle(2)]}));
 }

@@ -2,30 +2,32 @@
 
 use crate::served::client_of;
 use broker_tests::served::Served;
-use plimsoll_client::{Key, QueueConfig, QueueThrottle, Throttle, Webhook, WhenDuplicate};
+use plimsoll_client::{Key, QueueSettings, QueueThrottle, Throttle, Webhook, WhenDuplicate};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-fn full() -> QueueConfig {
+fn full() -> QueueSettings {
     let throttle = Throttle::named("api").limit(5, Duration::from_secs(1));
     let mut hook = Webhook::new("github", "first-secret");
     hook.previous_secret = Some("second-secret".into());
     (hook.per_second, hook.tolerance_ms) = (Some(7), Some(2_000));
     hook.remember_ms = Some(259_200_000);
-    let mut config = QueueConfig::default();
-    config.max_attempts = 3;
-    config.throttles = vec![QueueThrottle::from(throttle).only("task", ["mail"])];
-    config.webhook = Some(hook);
-    config.unique_key = vec![Key::header("page")];
-    config.when_duplicate = WhenDuplicate::Replace;
-    config.max_in_flight_per_key = 2;
-    config.concurrency_key = vec![Key::header("account")];
-    config.max_payload_bytes = 1 << 20;
-    config.delay_header = Some("eta".into());
-    (config.max_ready, config.max_ready_bytes) = (Some(500), 1 << 20);
-    config.dead_letter_dropped = true;
-    config
+    QueueSettings {
+        max_attempts: 3,
+        throttles: vec![QueueThrottle::from(throttle).only("task", ["mail"])],
+        webhook: Some(hook),
+        unique_key: vec![Key::header("page")],
+        when_duplicate: WhenDuplicate::Replace,
+        max_in_flight_per_key: 2,
+        concurrency_key: vec![Key::header("account")],
+        max_payload_bytes: 1 << 20,
+        delay_header: Some("eta".into()),
+        max_ready: Some(500),
+        max_ready_bytes: 1 << 20,
+        dead_letter_dropped: true,
+        ..QueueSettings::default()
+    }
 }
 
 #[test]
@@ -45,26 +47,25 @@ fn the_client_has_each_setting_of_the_openapi_document() {
         assert_eq!(names(ours), names(&document["components"]["schemas"][schema]["properties"]));
     }
     let defaults = plimsoll_broker::api::QueueConfig::default().all_fields();
-    assert_eq!(json!(QueueConfig::default()), Value::Object(defaults));
+    assert_eq!(json!(QueueSettings::default()), Value::Object(defaults));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_settings_are_declared_kept_by_the_older_type_and_removed() {
+async fn all_settings_are_declared_changed_and_removed() {
     let served = Served::new().await;
-    let (queue, mut config) = (client_of(&served).queue("jobs"), full());
-    assert!(!format!("{config:?}").contains("-secret"));
-    let mut older = queue.declare_config(&config).await.unwrap().settings;
-    (older.lease_ms, config.lease_ms) = (500, 500);
-    queue.change(&older, 1).await.unwrap();
-    let hook = config.webhook.as_mut().unwrap();
+    let (queue, mut settings) = (client_of(&served).queue("jobs"), full());
+    assert!(!format!("{settings:?}").contains("-secret"));
+    let mut declared = queue.declare(&settings).await.unwrap().settings;
+    (declared.lease_ms, settings.lease_ms) = (500, 500);
+    queue.change(&declared, 1).await.unwrap();
+    let hook = settings.webhook.as_mut().unwrap();
     (hook.secret, hook.previous_secret) = ("(hidden)".into(), Some("(hidden)".into()));
-    assert_eq!(queue.show().await.unwrap().config().unwrap(), config);
-    assert_eq!(queue.change_config(&config, 2).await.unwrap().result, "same");
+    assert_eq!(queue.show().await.unwrap().settings, settings);
+    assert_eq!(queue.change(&settings, 2).await.unwrap().result, "same");
 
-    let mut plain = QueueConfig::default();
-    plain.unique_key = config.unique_key;
-    queue.change_config(&plain, 2).await.unwrap();
-    assert_eq!(queue.show().await.unwrap().config().unwrap(), plain);
+    let plain = QueueSettings { unique_key: settings.unique_key, ..QueueSettings::default() };
+    queue.change(&plain, 2).await.unwrap();
+    assert_eq!(queue.show().await.unwrap().settings, plain);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use plimsoll_broker::api::SCHEDULED_MESSAGE_MAX;
-use plimsoll_client::{Client, Message, Missed, Schedule, ScheduleView};
+use plimsoll_client::{Client, Message, Missed, Published, Schedule, ScheduleView};
 use serde_json::json;
 use std::io::Read;
 use std::time::Duration;
@@ -180,8 +180,8 @@ impl Schedules {
                     one(client.queue(&of.queue).resume_schedule(&of.name).await?)
                 }
                 Command::Run(of) => {
-                    let (id, duplicate) =
-                        client.queue(&of.queue).run_schedule_once(&of.name).await?;
+                    let Published { id, duplicate, .. } =
+                        client.queue(&of.queue).run_schedule(&of.name).await?;
                     let said = match duplicate {
                         true => format!(
                             "nothing was published: message {id} has the same unique key, and has not finished"

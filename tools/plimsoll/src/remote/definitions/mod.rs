@@ -89,16 +89,15 @@ fn is_empty(queue: &QueueSummary) -> bool {
 async fn queues(client: &Client) -> Result<BTreeMap<String, Existing>, Failure> {
     let mut all = BTreeMap::new();
     for QueueSummary { name, .. } in client.queues().await? {
-        let view = match client.queue(&name).show().await {
+        let mut view = match client.queue(&name).show().await {
             Err(error) if error.code() == Some("QUEUE_NOT_FOUND") => continue,
             view => {
                 view.map_err(|error| Failure::from(error).within(format_args!("queue {name:?}: ")))?
             }
         };
-        let mut settings = json!(view.settings);
         // That is a state of the queue, which nobody can declare.
-        let others = view.other_settings.into_iter().filter(|(name, _)| name != "restoring");
-        others.for_each(|(name, value)| settings[name] = value);
+        view.settings.unknown.remove("restoring");
+        let settings = json!(view.settings);
         let (revision, is_empty) = (view.summary.revision, is_empty(&view.summary));
         all.insert(name, Existing { settings, revision, is_empty });
     }

@@ -1,6 +1,6 @@
 //! `plimsoll queue declare`.
 
-use super::list::{changed, merged, printable};
+use super::list::{changed, printable};
 use crate::output;
 use crate::output::duration;
 use crate::output::failure::Failure;
@@ -54,14 +54,12 @@ impl Declare {
             Err(error) => return Err(refused(&queue, error, &named).await),
         };
         if as_json {
-            let mut all = json!(declared);
-            all["settings"] = merged(&declared.settings, &declared.other_settings);
-            return output::line(all);
+            return output::line(json!(declared));
         }
         warn(&declared);
         // Their defaults are unknown here, so only those that were asked for are worth repeating.
-        declared.other_settings.retain(|name, _| named.contains_key(name));
-        let settings = changed(&merged(&declared.settings, &declared.other_settings));
+        declared.settings.unknown.retain(|name, _| named.contains_key(name));
+        let settings = changed(&declared.settings);
         let did = match declared.result.as_str() {
             "same" => "is there already",
             "changed" => "is changed",
@@ -129,8 +127,10 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
         let fits = |value: &Value| serde_json::from_value::<QueueSettings>(json!({ name: value }));
         let read = match fits(&read) {
             Ok(_) => read,
-            // In a change, null removes an entry. The broker checks that.
+            // The broker checks these: in a change null resets a setting or removes an entry, and a list's items have defaults.
+            Err(_) if read.is_null() => read,
             Err(_) if default.is_object() && read.is_object() => read,
+            Err(_) if default.is_array() && read.is_array() => read,
             // A queue's name may look like a number.
             Err(_) if fits(&text).is_ok() => text,
             Err(error) => {
@@ -164,6 +164,9 @@ fn script(path: &str) -> Result<String, Failure> {
 fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error) -> String {
     if default.is_boolean() {
         return format!("expected true or false; the default is {default}");
+    }
+    if name == "throttles" {
+        return "expected a JSON list".to_owned();
     }
     if default.is_array() {
         return format!(r#"expected a JSON list, such as '{name}=[{{"header":"account"}}]'"#);
@@ -217,6 +220,11 @@ mod tests {
         assert_eq!(settings, Ok(expected));
         assert_eq!(read(&["dead_letter_queue=5"]), Ok(json!({"dead_letter_queue": "5"})));
         assert_eq!(read(&["dead_letter_queue=null"]), Ok(json!({"dead_letter_queue": null})));
+        assert_eq!(read(&["max_ready_bytes=null"]), Ok(json!({"max_ready_bytes": null})));
+        assert_eq!(
+            read(&["throttles=[{\"name\":\"a\"}]"]),
+            Ok(json!({"throttles": [{"name": "a"}]}))
+        );
         assert_eq!(read(&[]), Ok(json!({})));
     }
 

@@ -8,7 +8,7 @@ use crate::remote::throttle;
 use clap::Args;
 use plimsoll_broker::service::Concern;
 use plimsoll_client::{Client, Explained, QueueSettings, QueueSummary, QueueView, Totals, Waits};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// List all queues and how many messages they hold
 ///
@@ -123,9 +123,7 @@ impl Show {
             Err(error) => return Err(error.into()),
         };
         if as_json {
-            let settings = merged(&view.settings, &view.other_settings);
             let mut view = known(json!(view));
-            view["settings"] = settings;
             view["explain"] = json!(explained);
             return output::line(view);
         }
@@ -203,7 +201,7 @@ fn about(view: &QueueView) -> Vec<String> {
             thousands(*acked)
         ),
         format!("  waiting     {}", count(*waiting, "receive")),
-        format!("  settings    {}", changed(&merged(settings, &view.other_settings))),
+        format!("  settings    {}", changed(settings)),
     ]
 }
 
@@ -221,16 +219,9 @@ fn passed(of: Totals) -> String {
     seen.map(|(number, what)| format!(", {} {what}", thousands(number))).collect()
 }
 
-/// The settings that this program knows and the others, as one JSON object.
-pub(super) fn merged(known: &QueueSettings, others: &Map<String, Value>) -> Value {
-    let mut all = json!(known);
-    others.iter().for_each(|(name, value)| all[name] = value.clone());
-    all
-}
-
 /// The settings that are not the defaults, or whose defaults only the broker knows.
-pub(super) fn changed(all: &Value) -> String {
-    let defaults = json!(QueueSettings::default());
+pub(super) fn changed(settings: &QueueSettings) -> String {
+    let (all, defaults) = (json!(settings), json!(QueueSettings::default()));
     let fields = all.as_object().into_iter().flatten();
     let changed = fields.filter(|(name, value)| defaults.get(name) != Some(value));
     let written = changed.map(|(name, value)| match value {
