@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 #[tokio::test(start_paused = true)]
-async fn cli_04_what_is_refused_or_dropped_is_counted_and_told_with_its_reason() {
+async fn what_is_refused_or_dropped_is_counted_and_told_with_its_reason() {
     // The first request is stored, all others are refused.
     let server = Server::counting(|before, asked| match before {
         0 => asked.stored(),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, advance};
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
-async fn cli_01_a_refusal_is_a_slower_publish_that_waits_as_it_is_told() {
+async fn a_refusal_is_a_slower_publish_that_waits_as_it_is_told() {
     let server = Server::counting(|before, asked| match before {
         0..3 => asked.refused(4_000),
         _ => asked.stored(),
@@ -33,7 +33,7 @@ async fn cli_01_a_refusal_is_a_slower_publish_that_waits_as_it_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cli_03_a_limit_that_never_clears_is_named_and_nothing_is_stored() {
+async fn a_limit_that_never_clears_is_named_and_nothing_is_stored() {
     let server = Server::new(|asked| asked.refused(7_000));
     let begun = Instant::now();
     let error = server.client().queue("jobs").publish("a").await.unwrap_err();
@@ -208,7 +208,7 @@ async fn clients_that_were_refused_together_do_not_come_back_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cli_09_a_lost_answer_is_asked_for_again_under_the_same_key() {
+async fn a_lost_answer_is_asked_for_again_under_the_same_key() {
     for wire in [Wire::H1, Wire::H2] {
         let keys = Mutex::new(BTreeSet::new());
         // As the broker does it: the first one is stored and its answer lost, the second is known.

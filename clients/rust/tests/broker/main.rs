@@ -78,7 +78,7 @@ async fn deliveries_are_acknowledged_together_each_with_its_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cli_01_publishes_go_on_by_themselves_when_the_disk_has_space_again() {
+async fn publishes_go_on_by_themselves_when_the_disk_has_space_again() {
     let network = testkit::Network::claim();
     let address = std::net::SocketAddr::from((network.host(1), 7272));
     let served = Served::at(address).await;
@@ -107,7 +107,7 @@ async fn cli_01_publishes_go_on_by_themselves_when_the_disk_has_space_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cli_03_the_limit_is_named_when_it_never_clears() {
+async fn the_limit_is_named_when_it_never_clears() {
     let served = Served::new().await;
     let client = Client::builder(served.url()).publish_timeout(Duration::from_secs(1));
     let queue = client.build().unwrap().queue("jobs");
@@ -133,7 +133,7 @@ async fn cli_03_the_limit_is_named_when_it_never_clears() {
 
 /// Sent again under another key, a message whose answer was lost is there twice.
 #[tokio::test(flavor = "multi_thread")]
-async fn cli_09_a_message_whose_answer_is_lost_is_stored_once() {
+async fn a_message_whose_answer_is_lost_is_stored_once() {
     let served = Served::new().await;
     let queue = client_of(&served).queue("jobs");
     queue.declare(&QueueSettings::default()).await.unwrap();

@@ -152,7 +152,7 @@ fn picture(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn case_J5_links_planted_in_the_data_directory_lead_nowhere() {
+fn links_planted_in_the_data_directory_lead_nowhere() {
     let dir = Dir::new();
     let victim = dir.path("victim");
     fs::create_dir_all(victim.join("log")).unwrap();
@@ -200,7 +200,7 @@ fn case_J5_links_planted_in_the_data_directory_lead_nowhere() {
 }
 
 #[test]
-fn case_J5_a_segment_or_a_directory_that_is_a_link_is_refused() {
+fn a_segment_or_a_directory_that_is_a_link_is_refused() {
     let replace = |path: &Path, target: &Path| {
         fs::rename(path, target).unwrap();
         symlink(target, path).unwrap();

@@ -75,7 +75,7 @@ fn a_dump_names_each_field_and_a_damaged_record_is_dumped_too() {
 
 #[test]
 #[ignore = "second tier"]
-fn case_I2_every_kind_of_file_has_its_own_answer_and_no_panic() {
+fn every_kind_of_file_has_its_own_answer_and_no_panic() {
     let dir = Dir::new();
     let urandom: Vec<u8> = {
         use std::io::Read;
@@ -111,7 +111,7 @@ fn case_I2_every_kind_of_file_has_its_own_answer_and_no_panic() {
 }
 
 #[test]
-fn case_I2_a_segment_cut_at_each_byte_of_its_header_is_told_with_its_length() {
+fn a_segment_cut_at_each_byte_of_its_header_is_told_with_its_length() {
     let dir = Dir::new();
     let whole = fs::read(golden("worked.seg")).unwrap();
     // Each byte of the sector that holds the fields, then a few on to the first record.
@@ -138,7 +138,7 @@ fn case_I2_a_segment_cut_at_each_byte_of_its_header_is_told_with_its_length() {
 }
 
 #[test]
-fn case_I2_a_file_that_may_not_be_read_is_unreadable_and_not_damaged() {
+fn a_file_that_may_not_be_read_is_unreadable_and_not_damaged() {
     let dir = Dir::new();
     let path = dir.file("locked.seg", &fs::read(golden("worked.seg")).unwrap());
     fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).unwrap();
@@ -171,7 +171,7 @@ fn case_I2_a_file_that_may_not_be_read_is_unreadable_and_not_damaged() {
 }
 
 #[test]
-fn case_I2_a_spare_says_so_and_tells_its_leftovers_by_generation() {
+fn a_spare_says_so_and_tells_its_leftovers_by_generation() {
     let path = golden("node/spares/00000000000000000007.seg");
     let shown = run("inspect {} --records", &path).exits(0);
     for text in [
@@ -193,7 +193,7 @@ fn case_I2_a_spare_says_so_and_tells_its_leftovers_by_generation() {
 }
 
 #[test]
-fn case_I2_a_file_given_up_is_no_segment_any_more_wherever_one_stands() {
+fn a_file_given_up_is_no_segment_any_more_wherever_one_stands() {
     let dir = Dir::new();
     fs::create_dir_all(dir.path("data/spares")).unwrap();
     fs::create_dir_all(dir.path("data/logs")).unwrap();

@@ -166,7 +166,7 @@ const LIVE_MAX: u64 = 5;
 /// `PLIMSOLL_START_KILLS` makes it longer.
 #[test]
 #[ignore = "second tier"]
-fn case_D2_two_hundred_kills_while_starting_leak_nothing() {
+fn two_hundred_kills_while_starting_leak_nothing() {
     let kills = std::env::var("PLIMSOLL_START_KILLS").map_or(200, |kills| kills.parse().unwrap());
     let mut random = seeded();
     let dir = Dir::new();
@@ -302,7 +302,7 @@ fn a_signal_in_the_middle_of_a_stream_tells_the_truth() {
 }
 
 #[test]
-fn case_J2_the_lock_is_free_after_a_kill_and_held_while_the_process_lives() {
+fn the_lock_is_free_after_a_kill_and_held_while_the_process_lives() {
     let dir = Dir::new();
     let mut child = spawn("append {} lines --confirm", &dir.data());
     let mut stdin = child.stdin.take().unwrap();
@@ -320,7 +320,7 @@ fn case_J2_the_lock_is_free_after_a_kill_and_held_while_the_process_lives() {
 }
 
 #[test]
-fn case_J2_whatever_is_left_in_the_lock_file_is_harmless() {
+fn whatever_is_left_in_the_lock_file_is_harmless() {
     let dir = Dir::new();
     support::feed("append {} lines", &dir.data(), b"one\n").exits(0);
     for left in [
@@ -336,8 +336,8 @@ fn case_J2_whatever_is_left_in_the_lock_file_is_harmless() {
 }
 
 #[test]
-fn case_J2_a_process_that_was_number_1_in_its_namespace_leaves_no_lock() {
-    let name = "case_J2_a_process_that_was_number_1_in_its_namespace_leaves_no_lock";
+fn a_process_that_was_number_1_in_its_namespace_leaves_no_lock() {
+    let name = "a_process_that_was_number_1_in_its_namespace_leaves_no_lock";
     let dir = Dir::new();
     let unshared = |input: &str| {
         std::process::Command::new("unshare")

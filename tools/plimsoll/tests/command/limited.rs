@@ -69,8 +69,8 @@ fn an_ext4_that_fills_up_slows_an_append_and_then_refuses_it() {
 
 /// A refused client that comes back at once, or is told to wait for nothing, hammers.
 #[test]
-fn case_G5_a_refused_append_waits_no_less_than_its_hint_and_gives_up_in_time() {
-    let name = "case_G5_a_refused_append_waits_no_less_than_its_hint_and_gives_up_in_time";
+fn a_refused_append_waits_no_less_than_its_hint_and_gives_up_in_time() {
+    let name = "a_refused_append_waits_no_less_than_its_hint_and_gives_up_in_time";
     let Some(mount) = or_skip(name, Mount::tmpfs(64 << 20)) else { return };
     let data = mount.path().join("data");
     run("append {} orders", &data).exits(0);
@@ -152,8 +152,8 @@ fn an_append_that_waits_ends_at_a_signal_with_nothing_written() {
 
 /// "No space" while bytes are plenty costs days: the reason says that inodes are short.
 #[test]
-fn case_A10_a_refusal_for_want_of_inodes_says_so() {
-    let name = "case_A10_a_refusal_for_want_of_inodes_says_so";
+fn a_refusal_for_want_of_inodes_says_so() {
+    let name = "a_refusal_for_want_of_inodes_says_so";
     let Some(mount) = or_skip(name, Mount::tmpfs(640 << 20)) else { return };
     let data = mount.path().join("data");
     run("append {} orders", &data).exits(0);

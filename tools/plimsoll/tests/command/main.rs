@@ -6,7 +6,6 @@
     clippy::cast_possible_truncation,
     reason = "a test: it uses the real machine, and panics when it fails"
 )]
-#![allow(non_snake_case, reason = "tests are named for the cases that they hold")]
 
 mod append;
 mod backup;

@@ -232,8 +232,8 @@ fn the_level_follows_the_disk_and_a_check_ends_with_75() {
 
 /// One line that both sets and clears a level makes whoever watches it go back and forth.
 #[test]
-fn case_A13_a_watched_level_ends_only_above_its_margin() {
-    let name = "case_A13_a_watched_level_ends_only_above_its_margin";
+fn a_watched_level_ends_only_above_its_margin() {
+    let name = "a_watched_level_ends_only_above_its_margin";
     let Some(mount) = or_skip(name, Mount::tmpfs(64 << 20)) else { return };
     let data = mount.path().join("data");
     feed("append {} orders", &data, b"one\n").exits(0);

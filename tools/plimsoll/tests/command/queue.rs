@@ -289,7 +289,7 @@ fn a_duration_that_could_mean_two_things_is_refused() {
 }
 
 #[test]
-fn cli_03_a_full_queue_is_75_with_the_limit_and_what_is_stored() {
+fn a_full_queue_is_75_with_the_limit_and_what_is_stored() {
     let broker = Broker::new();
     broker.run("declare jobs max_queue_depth=2").exits(0);
     let told = broker.feed("publish jobs - --lines --timeout 1s --json", b"a\nb\nc\nd\n").exits(75);

@@ -88,8 +88,7 @@ fn what_cannot_be_read_is_not_damage() {
 
 /// Many rounds with `PLIMSOLL_VERIFY_ROUNDS`.
 #[test]
-#[allow(non_snake_case, reason = "named for the case it holds")]
-fn case_I1_a_directory_that_is_being_written_is_never_called_damaged() {
+fn a_directory_that_is_being_written_is_never_called_damaged() {
     let rounds = std::env::var("PLIMSOLL_VERIFY_ROUNDS")
         .ok()
         .and_then(|text| text.parse().ok())

@@ -40,7 +40,7 @@ fn rl_neg_04_a_tenant_has_its_whole_tier_on_any_node_and_after_a_takeover() {
 }
 
 #[test]
-fn set_02_a_live_change_holds_on_all_nodes_and_other_settings_need_attention() {
+fn a_live_change_holds_on_all_nodes_and_other_settings_need_attention() {
     let mut nodes = Nodes::none();
     (1..=2).for_each(|node| nodes.start(node));
     let flags = "--log-level off --set limits.retry.max=40s --set limits.memory.limit=8GiB";
