@@ -1,6 +1,6 @@
 //! The steps that apply an export of RabbitMQ, and the report on what they leave out.
 
-use super::plan::{Existing, File, Step};
+use super::plan::{Existing, File, Step, without_defaults};
 use super::routing;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -42,8 +42,10 @@ pub(super) fn check_room(
 pub(super) fn plan(import: &Import, now: &BTreeMap<String, Existing>) -> Result<Vec<Step>, String> {
     let mut queues = Map::new();
     for (name, decided) in &import.settings {
-        let old = now.get(name.as_str()).and_then(|of| of.settings.as_object());
-        queues.insert(name.to_string(), decided.applied_to(old).into());
+        // The import takes a setting that is present for one that was set.
+        let old = now.get(name.as_str()).map(|queue| without_defaults(queue.settings.clone()));
+        let settings = decided.applied_to(old.as_ref().and_then(Value::as_object));
+        queues.insert(name.to_string(), settings.into());
     }
     let mut steps = File::parse(&json!({ "queues": queues }).to_string(), &Value::Null)?
         .plan_queues(now, false)?;
