@@ -22,13 +22,7 @@ const UNKNOWN: &str =
     "0 was told of a queue that cannot be read; clients of the release take what is missing for 0";
 
 /// Of the command's words and options.
-pub(crate) const COMMAND: &[Corrected] = &[
-    ("plimsoll cluster join --threads, by default 1", THREADS),
-    ("plimsoll serve --threads, by default 1", THREADS),
-    ("plimsoll settings --threads, by default 1", THREADS),
-];
-
-const THREADS: &str = "one thread left large machines idle; below 8 cores it is still 1, and --threads 1 gives that everywhere";
+pub(crate) const COMMAND: &[Corrected] = &[];
 
 /// Of metrics and their labels.
 pub(crate) const METRICS: &[Corrected] = &[];
