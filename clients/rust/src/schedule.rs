@@ -3,8 +3,9 @@
 use crate::client::Client;
 use crate::error::{Advice, Error};
 use crate::message::{Message, millis, number};
+use crate::publish::Published;
 use crate::queue::Queue;
-use crate::transport::{Ask, Lane, Reply, check_name, segment};
+use crate::transport::{Ask, Lane, Reply, check_name, queue_path, segment};
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -151,9 +152,7 @@ impl Client {
 #[allow(clippy::missing_errors_doc, reason = "they are the same for all")]
 impl Queue {
     fn schedules_path(&self) -> Result<String, Error> {
-        check_name(&self.name)?;
-        // A broker of version 0.2.0 knows only the plural.
-        Ok(format!("/api/v1/queues/{}/schedules", segment(&self.name)))
+        Ok(queue_path(&self.name)? + "/schedules")
     }
 
     async fn ask_schedule(
@@ -215,14 +214,8 @@ impl Queue {
         self.ask_schedule(Method::POST, (name, "/resume"), String::new()).await?.read()
     }
 
-    /// Publishes a schedule's message now, and returns its id. If an unfinished message has its unique key, it is that message's id.
-    pub async fn run_schedule(&self, name: &str) -> Result<u64, Error> {
-        Ok(self.run_schedule_once(name).await?.0)
-    }
-
-    /// The same, and says whether a unique key has dropped the message.
-    #[doc(hidden)]
-    pub async fn run_schedule_once(&self, name: &str) -> Result<(u64, bool), Error> {
+    /// Publishes a schedule's message now. If an unfinished message has its unique key, it returns that message's id, as a duplicate.
+    pub async fn run_schedule(&self, name: &str) -> Result<Published, Error> {
         #[derive(Deserialize)]
         struct Ran {
             #[serde(deserialize_with = "number")]
@@ -232,7 +225,7 @@ impl Queue {
         }
         let ran: Ran =
             self.ask_schedule(Method::POST, (name, "/run"), String::new()).await?.read()?;
-        Ok((ran.id, ran.duplicate))
+        Ok(Published { id: ran.id, duplicate: ran.duplicate })
     }
 
     /// Deletes a schedule. Its messages stay.

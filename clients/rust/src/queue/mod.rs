@@ -6,13 +6,13 @@ mod search;
 mod settings;
 mod view;
 
-pub use config::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};
+pub use config::{HeaderFilter, QueueThrottle, Webhook, WhenDuplicate};
 pub use search::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
     Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found,
-    Moved, Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
 };
 
 use crate::client::Client;
@@ -69,8 +69,7 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn show(&self) -> Result<QueueView, Error> {
-        let reply = self.ask(Method::GET, "", None).await?;
-        Ok(QueueView { other_settings: change::other_settings(&reply)?, ..reply.read()? })
+        self.ask(Method::GET, "", None).await?.read()
     }
 
     /// Why its publishers and receivers wait.
@@ -118,7 +117,7 @@ impl Queue {
     /// Deletes the dead messages, and no others.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` if the broker is too old for this; nothing is deleted then.
+    /// Those of [`Queue`].
     pub async fn purge_dead(&self) -> Result<Purged, Error> {
         self.ask(Method::POST, "/purge", Some(json!({ "only": "dead" }))).await?.read()
     }
@@ -193,7 +192,7 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn redrive(&self, ids: &[u64]) -> Result<Redriven, Error> {
-        self.redrive_to(Some(ids), None).await.map(Redriven::from)
+        self.redrive_to(Some(ids), None).await
     }
 
     /// Makes all its dead messages ready again, with no attempts counted. From a dead-letter queue they go back to the queues that
@@ -202,15 +201,19 @@ impl Queue {
     /// # Errors
     /// Those of [`Queue`].
     pub async fn redrive_all(&self) -> Result<Redriven, Error> {
-        self.redrive_to(None, None).await.map(Redriven::from)
+        self.redrive_to(None, None).await
     }
 
     /// Makes dead messages ready again: those with these ids, at most 1,000, or all of them. They go to the queue `to`, or else to
     /// the queue that they died in.
     ///
     /// # Errors
-    /// Those of [`Queue`], and `INVALID_REQUEST` if the broker is too old for `to`; nothing is moved then.
-    pub async fn redrive_to(&self, ids: Option<&[u64]>, to: Option<&str>) -> Result<Moved, Error> {
+    /// Those of [`Queue`].
+    pub async fn redrive_to(
+        &self,
+        ids: Option<&[u64]>,
+        to: Option<&str>,
+    ) -> Result<Redriven, Error> {
         let ids = ids.map(|ids| ids.iter().map(u64::to_string).collect::<Vec<_>>());
         let mut asked = ids.map_or_else(|| json!({ "all": true }), |ids| json!({ "ids": ids }));
         if let Some(to) = to {
@@ -222,7 +225,7 @@ impl Queue {
     /// One message, wherever it stands, without leasing it.
     ///
     /// # Errors
-    /// `MESSAGE_NOT_FOUND` if it never existed or is finished; `NOT_FOUND` if the broker is too old for this.
+    /// `MESSAGE_NOT_FOUND` if it never existed or is finished.
     pub async fn message(&self, id: u64) -> Result<Found, Error> {
         self.ask(Method::GET, &format!("/messages/{id}"), None).await?.read()
     }
@@ -230,7 +233,7 @@ impl Queue {
     /// What became of a message, with the result of its ack: the JSON of `GET …/messages/{id}/result`.
     ///
     /// # Errors
-    /// `MESSAGE_NOT_FOUND` if nothing is known of it; `NOT_FOUND` if the broker is too old for this.
+    /// `MESSAGE_NOT_FOUND` if nothing is known of it.
     pub async fn outcome(&self, id: u64) -> Result<serde_json::Value, Error> {
         self.ask(Method::GET, &format!("/messages/{id}/result"), None).await?.read()
     }
@@ -252,7 +255,7 @@ impl Queue {
     /// again. The consumer [is told](crate::Delivery::cancelled), and may still acknowledge it.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` if the broker is too old for this, and those of [`message`](Self::message).
+    /// Those of [`message`](Self::message).
     pub async fn cancel_running(&self, id: u64) -> Result<String, Error> {
         let below = format!("/messages/{id}?running=true");
         let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;

@@ -2,11 +2,11 @@
 
 use super::tls::version;
 use crate::error::Error;
-use crate::lock;
 use http::HeaderValue;
+use parking_lot::Mutex;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ impl Bearer {
     pub(super) fn get(&self) -> HeaderValue {
         let mut loaded = match self {
             Self::Fixed(value) => return value.clone(),
-            Self::File(loaded) => lock(loaded),
+            Self::File(loaded) => loaded.lock(),
         };
         let now = version(&loaded.path);
         if now.is_some()
@@ -60,11 +60,17 @@ impl Bearer {
 
 #[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
 fn read(path: &Path) -> Result<HeaderValue, Error> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     // A device may have no end.
-    let read = std::fs::File::open(path).and_then(|of| of.take(64 << 10).read_to_string(&mut text));
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(64 << 10).read_to_end(&mut bytes));
     read.map_err(|error| Error::invalid(&error))?;
-    header(&text)
+    match encoding_rs::UTF_8.decode(&bytes) {
+        (text, _, false) => header(&text),
+        (_, encoding, true) => {
+            Err(Error::invalid(&format!("the text is not valid {}", encoding.name())))
+        }
+    }
 }
 
 fn header(token: &str) -> Result<HeaderValue, Error> {

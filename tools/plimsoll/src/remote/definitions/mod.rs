@@ -11,7 +11,7 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
 use crate::remote::queue::{printable, warn};
 use crate::remote::{self, Remote};
-use crate::storage::encoding;
+use crate::storage::text;
 use clap::{Args, Subcommand};
 use plan::{Change, Existing, File, Step};
 use plimsoll::clock::{Clock, SystemClock};
@@ -89,16 +89,15 @@ fn is_empty(queue: &QueueSummary) -> bool {
 async fn queues(client: &Client) -> Result<BTreeMap<String, Existing>, Failure> {
     let mut all = BTreeMap::new();
     for QueueSummary { name, .. } in client.queues().await? {
-        let view = match client.queue(&name).show().await {
+        let mut view = match client.queue(&name).show().await {
             Err(error) if error.code() == Some("QUEUE_NOT_FOUND") => continue,
             view => {
                 view.map_err(|error| Failure::from(error).within(format_args!("queue {name:?}: ")))?
             }
         };
-        let mut settings = json!(view.settings);
         // That is a state of the queue, which nobody can declare.
-        let others = view.other_settings.into_iter().filter(|(name, _)| name != "restoring");
-        others.for_each(|(name, value)| settings[name] = value);
+        view.settings.unknown.remove("restoring");
+        let settings = json!(view.settings);
         let (revision, is_empty) = (view.summary.revision, is_empty(&view.summary));
         all.insert(name, Existing { settings, revision, is_empty });
     }
@@ -169,12 +168,7 @@ impl Apply {
         if client.amqp_connections().await?["enabled"] == false {
             import.report.note("the broker", "it does not listen for AMQP; start it with --amqp");
         }
-        let cluster = client.cluster().await?;
-        let needed = plimsoll_broker::api::Feature::AmqpArguments.format();
-        if cluster["format"].as_u64().is_some_and(|format| format < u64::from(needed)) {
-            return Err(self.wrong("upgrade all nodes of the cluster first"));
-        }
-        let is_cluster = !cluster["node"].is_null();
+        let is_cluster = !client.cluster().await?["node"].is_null();
         let steps = rabbitmq::check_room(&import, (&queues, &routing), is_cluster)
             .and_then(|()| rabbitmq::plan(&import, &queues));
         Ok((steps.map_err(|why| self.wrong(&why))?, import.report))
@@ -265,7 +259,7 @@ impl Apply {
     }
 
     async fn run(&self, client: &Client, remote: &Remote, as_json: bool) -> Result<(), Failure> {
-        let text = encoding::read("definitions", &self.file, 256)?;
+        let text = text::read("definitions", &self.file, 256)?;
         if let Some(export) = Export::parse(&text).map_err(|why| self.wrong(&printable(&why)))? {
             let (steps, report) = self.plan_import(client, &export).await?;
             self.take_all(&steps, client, remote, as_json).await?;
