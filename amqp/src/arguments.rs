@@ -3,7 +3,7 @@
 use crate::envelope::ttl_ms;
 use crate::exception::{Exception, PRECONDITION};
 use crate::wire::Table;
-use plimsoll_broker_core::api::{Band, Overflow, QueueConfig, QueueSettings, QueueThrottle};
+use plimsoll_broker_core::api::{Band, Overflow, QueueSettings, QueueThrottle};
 use plimsoll_broker_core::routing::{ARGUMENTS_MAX, Arguments, QueueFlags};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -182,13 +182,13 @@ impl<'a> Asked<'a> {
     }
 
     /// Its first settings. Users expect the disk to be the only limit that they have not asked for.
-    pub(crate) fn config(self) -> QueueConfig {
+    pub(crate) fn config(self) -> QueueSettings {
         let (length, bytes) = (self.max_length(), self.max_bytes());
         let drops = length.or(bytes).is_some()
             && self.text(OVERFLOW).is_none_or(|mode| mode == "drop-head");
         let (defaults, has_letters) = (QueueSettings::default(), self.dead_letters().is_some());
         let limit = self.number(DELIVERY_LIMIT).and_then(|limit| u32::try_from(limit).ok());
-        let mut config = QueueConfig::from(QueueSettings {
+        QueueSettings {
             max_attempts: limit.map_or(0, |limit| limit + 1),
             // A requeued message is ready at once, as in RabbitMQ.
             retry_delay_ms: 0,
@@ -201,12 +201,11 @@ impl<'a> Asked<'a> {
             dead_letter_expired: has_letters,
             max_dead: if has_letters { 0 } else { QueueSettings::EARLIER_MAX_DEAD },
             throttles: self.throttles().unwrap_or_default(),
+            max_ready: if bytes == Some(0) { bytes } else { length },
+            max_ready_bytes: bytes.unwrap_or(0),
+            dead_letter_dropped: drops && has_letters,
             ..defaults
-        });
-        config.extra.max_ready = if bytes == Some(0) { bytes } else { length };
-        config.extra.max_ready_bytes = bytes.unwrap_or(0);
-        config.extra.dead_letter_dropped = drops && has_letters;
-        config
+        }
     }
 
     pub(crate) fn check(self) -> Result<(), Exception> {
@@ -261,12 +260,12 @@ impl<'a> Asked<'a> {
     }
 
     /// Compares a declaration with the settings of a queue that was made over HTTP, and keeps them.
-    pub(crate) fn check_settings(self, is: &QueueConfig, name: &str) -> Result<(), Exception> {
+    pub(crate) fn check_settings(self, is: &QueueSettings, name: &str) -> Result<(), Exception> {
         let asked = self.config();
         let has = |argument, limit: u64| limit > 0 && self.number(argument) == Some(limit);
-        let has_length = is.extra.max_ready == asked.extra.max_ready;
-        let has_bytes = is.extra.max_ready_bytes == asked.extra.max_ready_bytes
-            && (has_length || is.extra.max_ready_bytes > 0);
+        let has_length = is.max_ready == asked.max_ready;
+        let has_bytes =
+            is.max_ready_bytes == asked.max_ready_bytes && (has_length || is.max_ready_bytes > 0);
         let compared = [
             (MESSAGE_TTL, "message_ttl_ms", is.message_ttl_ms == asked.message_ttl_ms),
             (MAX_LENGTH, "max_ready", has_length || has(MAX_LENGTH, is.max_messages)),

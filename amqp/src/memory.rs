@@ -2,7 +2,7 @@
 
 use crate::arguments::Asked;
 use crate::envelope::has_zero_ttl;
-use plimsoll_broker_core::api::{NewMessage, Overflow, PAYLOAD_CEILING, QueueConfig, Verb};
+use plimsoll_broker_core::api::{NewMessage, Overflow, PAYLOAD_CEILING, QueueSettings, Verb};
 use plimsoll_broker_core::service::{Dropped, Purpose, Service};
 use plimsoll_broker_core::share::{self, Pool, Taken, Tenant};
 
@@ -111,7 +111,7 @@ pub(crate) struct Turn {
 #[derive(Debug)]
 pub(crate) struct Memory {
     service: Arc<Service>,
-    settings: Box<QueueConfig>,
+    settings: Box<QueueSettings>,
     has_zero_ttl: bool,
     /// The bytes of all queues in memory.
     shared: Arc<Pool>,
@@ -160,7 +160,7 @@ impl Memory {
     }
 
     fn is_too_long(&self, messages: usize, bytes: u64) -> bool {
-        let limits = &self.settings.extra;
+        let limits = &self.settings;
         limits.max_ready.is_some_and(|max| messages as u64 > max)
             || (1..bytes).contains(&limits.max_ready_bytes)
     }

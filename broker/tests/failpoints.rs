@@ -15,9 +15,9 @@ use broker_tests::common::{
 };
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
-use plimsoll_broker::api::{QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
-use plimsoll_broker::failpoints::{STEPS, fail};
+use plimsoll_broker_core::api::{QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::failpoints::{STEPS, fail};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -375,7 +375,7 @@ fn the_full_disk_test_finds_each_planted_fault_of_the_reserve() {
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_broker_keeps_the_messages_that_a_cursor_has_passed() {
-    use plimsoll_broker::api::{Reconcile, Seq};
+    use plimsoll_broker_core::api::{Reconcile, Seq};
     for action in [Some(Reconcile::Redeliver), Some(Reconcile::Release), None] {
         let _alone = fail::FailScenario::setup();
         let (fs, jobs) = (disk(1), name("jobs"));

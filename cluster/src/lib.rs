@@ -3,6 +3,8 @@
 //! Each shard is a Raft group, with a copy on each of three nodes. One more group holds what the cluster agrees on ([`meta`]). A
 //! [`Member`] is one node's part in all of them. It does no I/O and reads no clock: its driver gives it frames, finished disk
 //! [jobs](disk::Job) and the time, and does what it asks for. [`net`] is the driver for real sockets and disks, and the lab has one for simulated ones.
+//!
+//! This crate is internal: any release may change it.
 
 mod buffers;
 pub mod disk;

@@ -6,11 +6,11 @@ use crate::pages::parts::{cluster_link, queue_link};
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::AttentionItem;
 use plimsoll_broker::http::responses::{
     AttentionResponse, DataResponse, DiskResponse, MemoryResponse, NodeResponse, QueuesResponse,
 };
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::AttentionItem;
 
 /// The levels from best to worst, each with what it means and with the colour of its icon.
 const LEVELS: [(&str, &str, &str); 4] = [

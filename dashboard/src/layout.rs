@@ -8,7 +8,7 @@ use crate::text::{line, visible};
 use crate::view::View;
 use crate::{assets, notice, time};
 use maud::{DOCTYPE, Markup, html};
-use plimsoll_broker::access::Right;
+use plimsoll_broker_core::access::Right;
 
 /// The part of a page that is its own.
 ///

@@ -2,6 +2,8 @@
 //!
 //! A page is a client of that API, with the credentials of its viewer. So the API alone enforces
 //! rights and prefixes. Pages look at rights only to leave out what would be refused.
+//!
+//! This crate is internal: any release may change it.
 
 mod actions;
 mod assets;

@@ -8,10 +8,10 @@ use crate::{Api, Dashboard, format, params, prefix, time};
 use bytes::Bytes;
 use http::{Request, Response};
 use percent_encoding::percent_decode_str;
-use plimsoll_broker::api::{DeadGroups, Found, Moved, Purged, SchedulePage};
-use plimsoll_broker::broker::ClusterView;
 use plimsoll_broker::http::responses::*;
-use plimsoll_broker::service::HistoryResponse;
+use plimsoll_broker_core::api::{DeadGroups, Found, Moved, Purged, SchedulePage};
+use plimsoll_broker_core::broker::ClusterView;
+use plimsoll_broker_core::service::HistoryResponse;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -215,7 +215,7 @@ fn nothing_is_deleted_without_the_typed_name_or_by_get() {
 fn a_wrong_balance_is_shown_with_its_remedies() {
     run(async {
         for missing in [0, 256] {
-            let mut balance = json!(plimsoll_broker::api::Balance::default());
+            let mut balance = json!(plimsoll_broker_core::api::Balance::default());
             (balance["acknowledged"], balance["missing"]) = (json!(1_234), json!(missing));
             let queue = full::<QueueResponse>(json!({ "name": "jobs", "balance": balance }));
             let viewer = Viewer { answers: json!({ "jobs": queue }), ..Viewer::admin() };

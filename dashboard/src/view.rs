@@ -6,8 +6,8 @@ use crate::time::now_ms;
 use bytes::Bytes;
 use http::Request;
 use http::header::{COOKIE, HOST};
-use plimsoll_broker::access::Right;
 use plimsoll_broker::http::responses::SessionResponse;
+use plimsoll_broker_core::access::Right;
 use serde::de::DeserializeOwned;
 
 /// What is rendered.

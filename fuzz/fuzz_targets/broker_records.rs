@@ -8,15 +8,15 @@ use arbitrary::Arbitrary;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use plimsoll::Offset;
-use plimsoll_broker::access::{Proxies, webhook};
-use plimsoll_broker::api::{Band, NewMessage, QueueId, QueueSettings, Seq, Turn};
-use plimsoll_broker::catalogue::{BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record};
-use plimsoll_broker::event::{DeliveryId, Entry, Place};
-use plimsoll_broker::message::{self, MessageHead};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::receipt::Receipts;
-use plimsoll_broker::state::{Frame, Replay, Shard};
-use plimsoll_broker::{dedup, frames, logs};
+use plimsoll_broker_core::access::{Proxies, webhook};
+use plimsoll_broker_core::api::{Band, NewMessage, QueueId, QueueSettings, Seq, Turn};
+use plimsoll_broker_core::catalogue::{BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record};
+use plimsoll_broker_core::event::{DeliveryId, Entry, Place};
+use plimsoll_broker_core::message::{self, MessageHead};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::receipt::Receipts;
+use plimsoll_broker_core::state::{Frame, Replay, Shard};
+use plimsoll_broker_core::{dedup, frames, logs};
 
 #[derive(Arbitrary, Debug)]
 enum Input<'a> {
@@ -114,7 +114,7 @@ fn check_dedup(bytes: &[u8]) {
         assert_eq!(again, bytes, "marks that the encoder would not write");
     }
     let mut index = dedup::DedupIndex::new([7; 16], 64 << 10, 300_000);
-    let now = plimsoll_broker::event::Stamp { boot: 1, boot_ms: 1 << 40, wall_ms: 1 << 41 };
+    let now = plimsoll_broker_core::event::Stamp { boot: 1, boot_ms: 1 << 40, wall_ms: 1 << 41 };
     read.marks.iter().for_each(|mark| index.restore_carried(&read.at, mark, &now));
     assert!(index.len() <= read.marks.len());
     index.expire(u64::MAX);
@@ -147,7 +147,7 @@ fn check_message(input: Message, change: Change) {
         fairness_key: (total % 5 == 1).then(|| total.to_string()),
         dead_letter: None,
         moved_from: None,
-        attributes: plimsoll_broker::api::Attributes::NONE,
+        attributes: plimsoll_broker_core::api::Attributes::NONE,
         tenant: None,
     };
     let mut bytes = Vec::new();
@@ -286,7 +286,7 @@ fn check_events(log: &[&[u8]]) {
     let queues = (0..4).map(|id| (QueueId(id), settings.clone())).collect();
     let frame = Frame { boot: 1, now_ms: 1 << 40, wall_ms: 1 << 41 };
     let mut replay = Replay::new(queues, frame);
-    let mut young = plimsoll_broker::young::YoungReplay::default();
+    let mut young = plimsoll_broker_core::young::YoungReplay::default();
     for (bytes, at) in log.iter().zip(0..) {
         check_entry(bytes);
         // What is passed over looks like a gap that a repair declared.
@@ -336,7 +336,7 @@ fuzz_target!(|input: Input<'_>| match input {
             let lengths = [frame.json, frame.payload].map(|of| (of.len() as u32).to_le_bytes());
             assert_eq!([lengths.as_flattened(), frame.json, frame.payload, rest].concat(), bytes);
         }
-        plimsoll_broker::backup::parse(bytes);
+        plimsoll_broker_core::backup::parse(bytes);
         check_forwarded(bytes);
         check_entry(bytes);
         assert!(Record::decode(bytes).is_err() || std::str::from_utf8(bytes).is_ok());

@@ -105,8 +105,8 @@ fn records(pieces: &[&[u8]]) {
 fuzz_target!(|bytes: &[u8]| {
     frame(bytes);
     plimsoll_cluster::mirror::parse(bytes);
-    plimsoll_broker::broker::parse_question(bytes);
-    plimsoll_broker::broker::parse_shared(bytes);
+    plimsoll_broker_core::broker::parse_question(bytes);
+    plimsoll_broker_core::broker::parse_shared(bytes);
     let pieces: Vec<_> = bytes.split(|byte| *byte == 0xfe).collect();
     commands(&pieces);
     records(&pieces);

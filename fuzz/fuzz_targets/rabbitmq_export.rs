@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use plimsoll_amqp::import::Export;
-use plimsoll_broker::routing::Routing;
+use plimsoll_broker_core::routing::Routing;
 
 fuzz_target!(|text: &str| {
     let Ok(Some(export)) = Export::parse(text) else { return };

@@ -11,7 +11,7 @@ use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
-use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow, QueueConfig};
+use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow, QueueSettings};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
@@ -44,8 +44,8 @@ fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
 
 /// A queue that was made over HTTP is declared over AMQP for the first time. No argument may stay without effect.
 async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Exception> {
-    let report = link.queues.own.report(name).await?;
-    let settings = QueueConfig::new(report.view.settings, report.extra);
+    let report = link.queues.own.show(name).await?;
+    let settings = report.view.settings;
     asked.check_settings(&settings, name.as_str())?;
     if asked.dead_letters().is_some()
         || asked.has_single_consumer()
@@ -63,7 +63,7 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
             .change(name, serde_json::json!({ "dead_letter_expired": true, "max_dead": 0 }), None)
             .await?;
     }
-    let drops = settings.overflow == Overflow::DropOldest && !settings.extra.dead_letter_dropped;
+    let drops = settings.overflow == Overflow::DropOldest && !settings.dead_letter_dropped;
     if asked.dead_letters().is_some() && drops {
         link.caller.change(name, serde_json::json!({ "dead_letter_dropped": true }), None).await?;
     }
@@ -334,8 +334,7 @@ impl Channel {
             }
             if flags.in_memory {
                 self.create_memory(name, &flags)?;
-            } else if let Err(error) =
-                link.caller.declare_config(name, config, Vec::new(), None).await
+            } else if let Err(error) = link.caller.declare(name, config, Vec::new(), None).await
                 && error.kind != ErrorKind::Fault(FaultKind::OtherSettings)
             {
                 return Err(error.into());

@@ -23,7 +23,7 @@ impl Settings {
         let both = || old.into_iter().chain([new]);
         let values = |name: &'static str| both().filter_map(move |of| of.arguments.0.get(name));
         let has = |name| values(name).any(|of| !of.is_null());
-        let length = both().any(|of| Asked(of).config().extra.max_ready.is_some());
+        let length = both().any(|of| Asked(of).config().max_ready.is_some());
         let bytes = has("x-max-length-bytes");
         let rejects = values("x-overflow").filter_map(Value::as_str).any(|of| of != "drop-head");
         let (overflow, letters) = (length || bytes || rejects, has("x-dead-letter-exchange"));

@@ -4,7 +4,7 @@ use super::{BEHIND, Place, Queues, Site};
 use crate::exception::{ACCESS_REFUSED, Exception};
 use crate::memory::Settlement;
 use crate::nodes::{Question, SILENCE_MAX, Usage};
-use plimsoll_broker_core::api::{Fault, Feature, HoldScope, NewMessage};
+use plimsoll_broker_core::api::{Fault, Feature, HoldScope, NewMessage, Settle};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Change, Host};
 use plimsoll_broker_core::service::{Caller, Error, Hold, Refusal, RoutingRefusal};
@@ -171,11 +171,14 @@ impl Queues {
                 .await
                 .map(drop),
             (None, Settlement::As(verb)) => {
-                self.own.settle(name, verb, receipts, None).await.map(drop)
+                self.own.settle(name, Settle::new(verb, receipts)).await.map(drop)
             }
             (None, Settlement::Unsent) => {
                 let least = Duration::from_millis(1);
-                self.own.nack_and_hold(name, receipts, HoldScope::Queue, least).await.map(drop)
+                self.own
+                    .settle(name, Settle::holding(receipts, Some(HoldScope::Queue), least))
+                    .await
+                    .map(drop)
             }
         }
     }

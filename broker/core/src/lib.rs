@@ -2,6 +2,8 @@
 //! memory is full, while all that frees space goes on. A protocol calls [`service`].
 //!
 //! It reaches storage only through the engine's public interface, [`plimsoll`].
+//!
+//! This crate is internal: any release may change it. To embed a broker, use `plimsoll-broker`.
 
 // First, as its macros are used in those behind.
 #[macro_use]

@@ -4,8 +4,8 @@ use broker_tests::common;
 use broker_tests::common::{declare, disk, name, on_disk, options, publish, receive};
 use plimsoll::fs::Space;
 use plimsoll::fs::sim::{Fault, OpKind, What};
-use plimsoll_broker::api::{AttentionItem, AuditEntry, QueueSettings, Seq, Verb};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::api::{AttentionItem, AuditEntry, QueueSettings, Seq, Verb};
+use plimsoll_broker_core::broker::Broker;
 use std::time::Duration;
 use testkit::asynchronous::until;
 

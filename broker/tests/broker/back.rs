@@ -4,11 +4,11 @@ use broker_tests::common;
 use broker_tests::common::{declare, message, name, options, publish, receive, start, text};
 use plimsoll::fs::Space;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Counts, FaultKind, Moved, NewMessage, QueueSettings, Redriven, Seq, Settled, Verb,
 };
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 
 const SOON: Duration = testkit::PATIENCE;

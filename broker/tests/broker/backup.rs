@@ -5,10 +5,10 @@ use broker_tests::common;
 use broker_tests::common::{ack, declare, disk, message, name, on_disk, publish, receive, sweep};
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, What};
-use plimsoll_broker::api::{NewMessage, Verb};
-use plimsoll_broker::backup::{self, BadBackup, Message, Record, Verifier};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
-use plimsoll_broker::service::{
+use plimsoll_broker_core::api::{NewMessage, Verb};
+use plimsoll_broker_core::backup::{self, BadBackup, Message, Record, Verifier};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::service::{
     Address, Backup, Caller, Credentials, Error, RestoreNeeds, RestorePart,
 };
 use std::net::Ipv4Addr;

@@ -1,9 +1,9 @@
 //! Each message that leaves a queue is counted under its cause.
 
 use broker_tests::common::{self, ack, declare, message, name, publish, receive};
-use plimsoll_broker::api::{Balance, NewMessage, Overflow, QueueSettings, Seq, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{Balance, NewMessage, Overflow, QueueSettings, Seq, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use serde_json::{Value, json};
 use testkit::PATIENCE;
 use testkit::asynchronous::until;

@@ -2,10 +2,10 @@
 
 use broker_tests::common;
 use broker_tests::common::{declare, name, no_backoff, options, publish, receive};
-use plimsoll_broker::api::{DeadMessage, QueueSettings, Redriven, Seq, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::event::DeadReason;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{DeadMessage, QueueSettings, Redriven, Seq, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event::DeadReason;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 
 const SOON: Duration = testkit::PATIENCE;

@@ -7,8 +7,8 @@ use broker_tests::common::{
 };
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
-use plimsoll_broker::api::{AttentionItem, Fault, NoMessages, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::api::{AttentionItem, Fault, NoMessages, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
 use std::time::Duration;
 use testkit::asynchronous::until;
 use tokio::time::{sleep, timeout};

@@ -4,9 +4,11 @@ mod tenants;
 
 use broker_tests::common;
 use broker_tests::common::{ack, message, name, no_backoff, receive, start, text};
-use plimsoll_broker::api::{Band, Delivery, NewMessage, Overflow, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{
+    Band, Delivery, NewMessage, Overflow, QueueSettings, Settled, Verb,
+};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 
 const SOON: Duration = testkit::PATIENCE;

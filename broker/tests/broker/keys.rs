@@ -7,13 +7,13 @@ use broker_tests::common::{
 use plimsoll::fs::Space;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
 use plimsoll::{LogName, LogOptions, Node};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Fault, NewMessage, Overflow, PublishAnswer, QueueId, QueueSettings, Seq, Settled, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions};
-use plimsoll_broker::event::{Entry, Stamp};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::state::{Frame, Shard};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
+use plimsoll_broker_core::event::{Entry, Stamp};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::state::{Frame, Shard};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

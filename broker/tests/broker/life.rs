@@ -5,11 +5,11 @@ use broker_tests::common::{
     ack, declare, disk, message, name, no_backoff, on_disk, publish, receive, start, text,
 };
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Fault, NewMessage, NoMessages, Overflow, QueueSettings, QueueTotals, Settled, Verb,
 };
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

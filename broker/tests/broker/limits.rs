@@ -6,11 +6,11 @@ use broker_tests::common::{
 };
 use bytes::Bytes;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Fault, FaultKind, NewMessage, Overflow, PublishAnswer, QueueSettings, Settled, Verb,
 };
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

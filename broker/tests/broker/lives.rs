@@ -11,11 +11,11 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::StreamExt;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, Seeded, SimFileSystem, What};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Fault as Refused, NewMessage, Overflow, QueueSettings, Receive, Settled, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions};
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
+use plimsoll_broker_core::name::QueueName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -4,13 +4,13 @@ use broker_tests::common;
 use broker_tests::common::{
     ack, declare, message, name, no_backoff, options, publish, receive, start, text,
 };
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Counts, Fault, FaultKind, MessageState, MessageView, NewMessage, QueueSettings, Seq,
     Settled, Verb,
 };
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::event::DeadReason;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event::DeadReason;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 
 const SOON: Duration = testkit::PATIENCE;

@@ -6,8 +6,8 @@ use broker_tests::common;
 use broker_tests::common::{ask, declare, message, name, options, publish, receive, start, text};
 use plimsoll::clock::SystemClock;
 use plimsoll::fs::OsFileSystem;
-use plimsoll_broker::api::{Band, Delivered, Fault, NewMessage, NoMessages};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::api::{Band, Delivered, Fault, NewMessage, NoMessages};
+use plimsoll_broker_core::broker::Broker;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -244,7 +244,7 @@ async fn q1_an_older_copy_of_a_queue_is_missed_without_an_orderly_stop() {
     let mut options = options(dir.path());
     options.clock = Some(Arc::<Clock>::clone(&clock));
     // The copy must hold the first message.
-    options.shard_log = plimsoll_broker::broker::ShardLog::Never;
+    options.shard_log = plimsoll_broker_core::broker::ShardLog::Never;
     let broker = Broker::start(options).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;

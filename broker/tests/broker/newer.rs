@@ -3,8 +3,8 @@
 use broker_tests::common;
 use broker_tests::common::{ack, ask, declare, name, options, publish, receive, text};
 use plimsoll::{LogName, LogOptions, NewRecord, Node, WriteClass};
-use plimsoll_broker::api::{Declared, Fault, QueueSettings, Settled};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::api::{Declared, Fault, QueueSettings, Settled};
+use plimsoll_broker_core::broker::Broker;
 use std::path::Path;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use broker_tests::scene::{DAY, Scene};
 use plimsoll::fs::FileSystem;
-use plimsoll_broker::api::{ENVELOPE_HEADER, Fault, NewMessage, Seq, Verb};
+use plimsoll_broker_core::api::{ENVELOPE_HEADER, Fault, NewMessage, Seq, Verb};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;

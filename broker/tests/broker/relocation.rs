@@ -3,9 +3,9 @@
 use broker_tests::common;
 use broker_tests::common::{ack, ask, message, name, on_disk, publish, receive, text};
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
-use plimsoll_broker::api::{Delivered, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{Delivered, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 
 const SOON: Duration = testkit::PATIENCE;

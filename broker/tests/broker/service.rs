@@ -3,14 +3,14 @@
 use crate::http::rights::ALLOWED;
 use broker_tests::common::{ask, disk, message, name, no_backoff, on_disk, text};
 use broker_tests::served::Served;
-use plimsoll_broker::access::{Grant, Right, Secret};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::access::{Grant, Right, Secret};
+use plimsoll_broker_core::api::{
     Band, Declaration, Delivered, Fault, FaultKind, HoldScope, NewMessage, Seq, Settle, Settled,
     Verb,
 };
-use plimsoll_broker::broker::{Broker, ClusterOptions, Received};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::service::{
+use plimsoll_broker_core::broker::{Broker, ClusterOptions, Received};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{
     Address, Caller, ClusterChange, Credentials, End, Error, ErrorKind, EventKind, Hold, Purge,
     Redrive, Sink, Subscribe,
 };

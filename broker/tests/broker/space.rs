@@ -7,8 +7,8 @@ use broker_tests::common::{
 };
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
-use plimsoll_broker::api::{Fault, NewMessage, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker_core::api::{Fault, NewMessage, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use testkit::asynchronous::until;

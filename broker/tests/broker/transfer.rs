@@ -3,10 +3,10 @@
 use broker_tests::common;
 use broker_tests::common::{declare, name, options, publish, receive, text};
 use plimsoll::fs::sim::OpKind;
-use plimsoll_broker::api::{Counts, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::event::DeadReason;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{Counts, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event::DeadReason;
+use plimsoll_broker_core::name::QueueName;
 use std::time::Duration;
 use testkit::asynchronous::until;
 

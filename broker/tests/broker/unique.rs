@@ -3,8 +3,8 @@
 use broker_tests::common::{self, name, no_backoff};
 use broker_tests::scene::{DAY, Scene, of, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
-use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Seq, Verb};
-use plimsoll_broker::broker::{BrokerOptions, ShardLog};
+use plimsoll_broker_core::api::{Band, NewMessage, QueueSettings, Seq, Verb};
+use plimsoll_broker_core::broker::{BrokerOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -283,7 +283,7 @@ async fn a_kept_tenant_is_no_attribute_for_callers() {
     let peeked = scene.broker.peek(&scene.queue, 1).await.unwrap().remove(0);
     let found = scene.broker.message(&scene.queue, Seq(1)).await.unwrap().message;
     for message in [peeked, found, scene.take(1).await.remove(0).message] {
-        assert_eq!(message.content.attributes, plimsoll_broker::api::Attributes::NONE);
+        assert_eq!(message.content.attributes, plimsoll_broker_core::api::Attributes::NONE);
     }
 }
 
@@ -302,7 +302,7 @@ async fn no_other_message_gives_way_to_a_replacement() {
 
 async fn is_full_for(scene: &Scene, message: NewMessage) -> bool {
     let answers = scene.broker.publish(&scene.queue, vec![message]).await.unwrap();
-    matches!(answers[0], Err(plimsoll_broker::api::Fault::Full(_)))
+    matches!(answers[0], Err(plimsoll_broker_core::api::Fault::Full(_)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -346,7 +346,7 @@ async fn a_replacement_needs_room_where_the_earlier_message_leaves_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_other_message_gives_way_after_a_crash_during_a_replacement() {
-    use plimsoll_broker::{api::QueueId, logs, message};
+    use plimsoll_broker_core::{api::QueueId, logs, message};
     for limit in ["max_ready", "max_messages"] {
         let mut scene =
             unique(json!({ "when_duplicate": "replace", "overflow": "drop_oldest" })).await;

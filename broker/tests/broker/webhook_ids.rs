@@ -3,7 +3,7 @@
 use broker_tests::common::message;
 use broker_tests::scene::Scene;
 use plimsoll::fs::FileSystem;
-use plimsoll_broker::api::{NewMessage, Verb};
+use plimsoll_broker_core::api::{NewMessage, Verb};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

@@ -112,7 +112,7 @@ impl Numbered {
         loop {
             let read = self.read.get_mut(&number).map(|(read, _)| read);
             let Some((read, (frame, rest))) = read.and_then(|read| {
-                let (frame, rest) = plimsoll_broker::frames::split(read)?;
+                let (frame, rest) = plimsoll_broker_core::frames::split(read)?;
                 let mut line: Value = serde_json::from_slice(frame.json).unwrap();
                 line["payload"] = String::from_utf8_lossy(frame.payload).into();
                 let rest = rest.to_vec();

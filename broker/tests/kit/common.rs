@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use plimsoll::fs::sim::SimFileSystem;
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Delivered, Fault, NewMessage, QueueSettings, Receive, Settle, Settled, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::name::QueueName;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,12 +4,12 @@ use crate::common::{self, ask, name, text};
 use crate::still::StillClock;
 use plimsoll::fs::sim::{NothingPersisted, SimFileSystem};
 use plimsoll::{Log, LogName, Node};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Declaration, Delivered, NewMessage, QueueThrottles, Settled, Throttle, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions, Received};
-use plimsoll_broker::event::{Entry, Event};
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, Received};
+use plimsoll_broker_core::event::{Entry, Event};
+use plimsoll_broker_core::name::QueueName;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A manual clock that the engine's own sleeps do not move: windows and hints are tested to the microsecond.
 
 use plimsoll::clock::{Clock, ManualClock};
-use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker_core::broker::BrokerOptions;
 use std::sync::Arc;
 use std::time::Duration;
 

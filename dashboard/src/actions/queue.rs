@@ -7,8 +7,8 @@ use crate::response::redirect;
 use crate::text::visible;
 use crate::view::View;
 use http::{Method, StatusCode};
-use plimsoll_broker::api::{FoundState, Moved, Purged, RunNow};
 use plimsoll_broker::http::responses::{CancelledResponse, LinesResponse};
+use plimsoll_broker_core::api::{FoundState, Moved, Purged, RunNow};
 use serde_json::{Map, Value, json};
 
 fn done(name: &str, what: &str, number: &str) -> Outcome {

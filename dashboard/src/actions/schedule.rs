@@ -6,7 +6,7 @@ use crate::params::{own_page, schedule_api, url};
 use crate::response::redirect;
 use crate::view::View;
 use http::Method;
-use plimsoll_broker::api::ScheduleRan;
+use plimsoll_broker_core::api::ScheduleRan;
 use serde_json::Value;
 
 pub(super) async fn run(view: &View, action: &str) -> Outcome {

@@ -8,8 +8,8 @@ use crate::text::{line, sentence};
 use crate::time::relative;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::routing::{Destination, Routing};
-use plimsoll_broker::service::AmqpConnections;
+use plimsoll_broker_core::routing::{Destination, Routing};
+use plimsoll_broker_core::service::AmqpConnections;
 
 const TITLE: &str = "AMQP";
 const ROWS_MAX: usize = 200;

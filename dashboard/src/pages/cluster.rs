@@ -9,8 +9,8 @@ use crate::params::url;
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
 
 const TITLE: &str = "Cluster";
 

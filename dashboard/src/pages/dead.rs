@@ -10,9 +10,9 @@ use crate::text::line;
 use crate::time::{self, moment};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundMessage, FoundState};
 use plimsoll_broker::http::responses::DeadResponse;
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{FoundMessage, FoundState};
 
 const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
 /// The fields of the filter in the page's address.

@@ -10,9 +10,9 @@ use crate::time::{moment, relative};
 use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundMessage, Running, Trace};
 use plimsoll_broker::http::responses::{MessageOut, OneMessageResponse, QueueResponse};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{FoundMessage, Running, Trace};
 use serde_json::Value;
 
 /// The headers in which the last step of a group has its counts: in its own queue, and as a dead letter.

@@ -7,7 +7,7 @@ use crate::params::{queue_api, url};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundMessage, FoundState};
+use plimsoll_broker_core::api::{DeadGroup, DeadGroups, FoundMessage, FoundState};
 
 /// The `most` largest groups. A queue without dead messages shows nothing.
 pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {

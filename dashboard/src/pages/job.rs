@@ -13,8 +13,8 @@ use crate::text::line;
 use crate::time::{moment, relative};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
 use plimsoll_broker::http::responses::{JobFigures, JobHistory};
+use plimsoll_broker_core::access::Right;
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let (span, queue, name) = (Span::of_jobs(view), view.query.get("name"), view.query.get("job"));

@@ -10,8 +10,8 @@ use crate::params::{job_page, url};
 use crate::time::{moment, since};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
 use plimsoll_broker::http::responses::{JobFigures, Jobs};
+use plimsoll_broker_core::access::Right;
 use std::cmp::Reverse;
 
 const TITLE: &str = "Jobs";

@@ -7,8 +7,8 @@ use crate::params::{message_page, queue_api, url};
 use crate::text::{line, start, visible};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Found, FoundMessage, FoundState};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{Found, FoundMessage, FoundState};
 use std::collections::BTreeSet;
 
 /// The message's own page has the whole name.

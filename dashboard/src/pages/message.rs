@@ -12,11 +12,11 @@ use crate::time::moment;
 use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{FoundMessage, job_name};
 use plimsoll_broker::http::responses::{
     MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut,
 };
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{FoundMessage, job_name};
 
 pub(super) const TITLE: &str = "Message";
 

@@ -12,10 +12,10 @@ use crate::params::queue_api;
 use crate::text::{block, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::AttentionItem;
 use plimsoll_broker::http::responses::{NodeResponse, QueuesResponse};
-use plimsoll_broker::service::HistoryResponse;
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::AttentionItem;
+use plimsoll_broker_core::service::HistoryResponse;
 use std::cmp::Reverse;
 use std::time::Duration;
 

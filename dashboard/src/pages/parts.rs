@@ -7,7 +7,7 @@ use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::http::responses::{FiguresResponse, SummaryResponse, WaitsResponse};
-use plimsoll_broker::service::Concern;
+use plimsoll_broker_core::service::Concern;
 
 pub(crate) fn queue_link(name: &str) -> Markup {
     html! { a href=(queue_page(name)) { (line(name)) } }

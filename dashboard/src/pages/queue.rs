@@ -10,9 +10,9 @@ use crate::params::queue_api;
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::FoundState;
 use plimsoll_broker::http::responses::{ExplainedResponse, QueueHistoryResponse, QueueResponse};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::FoundState;
 
 /// The tab of dead messages has all groups.
 const GROUPS_SHOWN: usize = 5;

@@ -9,9 +9,9 @@ use crate::text::{block, line};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::FoundMessage;
 use plimsoll_broker::http::responses::{ConsumersResponse, FinishedResponse, QueueResponse};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::FoundMessage;
 
 const CONSUMERS_SHOWN: usize = 50;
 

@@ -7,8 +7,8 @@ use crate::layout::Page;
 use crate::params::url;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
 use plimsoll_broker::http::responses::QueuesResponse;
+use plimsoll_broker_core::access::Right;
 
 const PAGE: u64 = 100;
 

@@ -11,8 +11,8 @@ use crate::text::{block, line, sentence};
 use crate::time::{moment, relative};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Missed, SchedulePage, ScheduleView, ScheduledMessage};
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{Missed, SchedulePage, ScheduleView, ScheduledMessage};
 
 const TITLE: &str = "Schedules";
 

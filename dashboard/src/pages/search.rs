@@ -10,9 +10,9 @@ use crate::params::{message_page, url};
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::FoundMessage;
 use plimsoll_broker::http::responses::QueuesResponse;
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::FoundMessage;
 use std::time::Duration;
 use tokio::time::Instant;
 

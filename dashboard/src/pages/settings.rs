@@ -7,8 +7,8 @@ use crate::layout::Page;
 use crate::text::line;
 use crate::view::View;
 use maud::html;
-use plimsoll_broker::api::Setting;
 use plimsoll_broker::http::responses::SettingsResponse;
+use plimsoll_broker_core::api::Setting;
 
 pub(super) const TITLE: &str = "Settings";
 

@@ -9,9 +9,9 @@ use crate::text::{highlighted, line, start};
 use crate::time::{moment, relative};
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Found, FoundMessage, FoundState};
 use plimsoll_broker::http::responses::QueueResponse;
+use plimsoll_broker_core::access::Right;
+use plimsoll_broker_core::api::{Found, FoundMessage, FoundState};
 use std::time::Duration;
 
 pub(super) const STATES: [(FoundState, &str); 6] = [

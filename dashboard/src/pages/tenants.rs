@@ -8,8 +8,8 @@ use crate::params::url;
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::api::{RateLimit, Rates};
 use plimsoll_broker::http::responses::{TenantResponse, TenantsResponse};
+use plimsoll_broker_core::api::{RateLimit, Rates};
 
 const TITLE: &str = "Tenants";
 

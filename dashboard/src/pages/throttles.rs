@@ -8,8 +8,8 @@ use crate::params::{segment, url};
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::api::{BucketView, CountedLimit, KeyPart, Limit, Throttle, ThrottleView};
 use plimsoll_broker::http::responses::ThrottlesResponse;
+use plimsoll_broker_core::api::{BucketView, CountedLimit, KeyPart, Limit, Throttle, ThrottleView};
 
 /// Each throttle on a page costs a call of the API.
 const PAGE: usize = 10;

@@ -2,8 +2,8 @@
 
 use super::{MARKUP, Viewer, assert_shows, full, run};
 use crate::Dashboard;
-use plimsoll_broker::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
 use plimsoll_broker::http::responses::NodeResponse;
+use plimsoll_broker_core::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;

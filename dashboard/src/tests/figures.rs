@@ -3,7 +3,7 @@
 use super::{MARKUP, Viewer, assert_shows, full, run};
 use crate::{Dashboard, format, time};
 use plimsoll_broker::http::responses::{JobFigures, JobHistory};
-use plimsoll_broker::service::HistoryResponse;
+use plimsoll_broker_core::service::HistoryResponse;
 use serde_json::{Value, json};
 
 const MINUTE: u64 = 60_000;

@@ -1,8 +1,8 @@
 //! Searches, and groups of dead messages.
 
 use super::{MARKUP, Viewer, full, run};
-use plimsoll_broker::api::{DeadGroup, Found, FoundMessage};
 use plimsoll_broker::http::responses::SummaryResponse;
+use plimsoll_broker_core::api::{DeadGroup, Found, FoundMessage};
 use serde_json::{Value, json};
 
 /// An admin of so many queues, in each of which a search gets this answer.

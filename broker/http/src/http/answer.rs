@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 /// At most so much at once: what the connection has taken and not sent is bounded by it.
 const PIECE: usize = 16 << 10;
 
-/// Deliveries on their way; see [`Handoff`](crate::broker::Handoff).
+/// Deliveries on their way; see [`Handoff`](plimsoll_broker_core::broker::Handoff).
 pub(super) trait PendingHandoff: Send {
     /// They are with their receiver.
     fn done(&mut self);

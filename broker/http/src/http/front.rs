@@ -11,7 +11,6 @@ use super::route::{self, Found, Role};
 use super::watch::{Peer, Running};
 use super::{host, management, pages, path};
 use crate::api::FaultKind;
-use crate::broker::Broker;
 use crate::service::{Budget, Error, Operation, Refusal, Service};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -22,6 +21,7 @@ use http::header::{
 use http::{HeaderName, HeaderValue, Method, Request, Response, Version, request::Parts};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use plimsoll_broker_core::broker::Broker;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};

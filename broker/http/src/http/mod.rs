@@ -43,7 +43,10 @@ mod websocket;
 #[allow(missing_docs, reason = "public only as `responses`")]
 mod wire;
 
+pub use crate::access::Proxies;
+pub use crate::tls::{Certificate, Pem};
 pub use options::{HttpOptions, Listen, RateHeaders, Timers};
+#[doc(hidden)]
 pub use pages::{Api, Reply};
 pub use server::{ListenError, Listener, Server, Starting};
 #[doc(hidden)]

@@ -1,11 +1,11 @@
 //! The node as it is shown.
 
 use super::front::Front;
-use crate::broker::BrokerStats;
 use crate::service::NodeState;
 use plimsoll::Level;
 use plimsoll::inspect::DiskUsage;
 use plimsoll::pressure::{DiskReading, MemoryReading};
+use plimsoll_broker_core::broker::BrokerStats;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

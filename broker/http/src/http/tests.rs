@@ -3,9 +3,9 @@
 use super::answer::{AnswerBody, Part, PendingHandoff};
 use super::watch::Peer;
 use super::{HttpOptions, common::Common, front::Entry, host::Hosts};
-use crate::broker::{Broker, BrokerOptions};
 use crate::service::Hold;
 use bytes::Bytes;
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};

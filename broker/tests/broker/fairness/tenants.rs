@@ -4,8 +4,8 @@ use crate::fairness::{SOON, publish};
 use broker_tests::common;
 use broker_tests::common::{ack, message, name, receive, start, text};
 use futures_util::future::join_all;
-use plimsoll_broker::api::{KeyPart, NewMessage, QueueSettings, Verb};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::api::{KeyPart, NewMessage, QueueSettings, Verb};
+use plimsoll_broker_core::broker::Broker;
 
 fn of(tenant: &str, count: usize) -> Vec<NewMessage> {
     vec![NewMessage { tenant: Some(tenant.into()), ..message(tenant) }; count]
@@ -80,7 +80,7 @@ async fn strict_limits_have_no_shares_and_neither_have_ordered_queues() {
     let plain = QueueSettings { max_queue_depth: 10, ..Default::default() };
     let ordered = QueueSettings {
         ordering_key: vec![KeyPart::Header("k".into())],
-        when_ordering_key_missing: plimsoll_broker::api::OrderingKeyMissing::Unordered,
+        when_ordering_key_missing: plimsoll_broker_core::api::OrderingKeyMissing::Unordered,
         ..plain.clone()
     };
     for (settings, expected) in [

@@ -3,7 +3,7 @@
 use super::{counts, follower, inner, member, members, send, with, with_groups, work};
 use broker_tests::common::message;
 use broker_tests::scene::{DAY, Scene, texts};
-use plimsoll_broker::api::{NewMessage, Seq, Verb};
+use plimsoll_broker_core::api::{NewMessage, Seq, Verb};
 use serde_json::json;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::{child, counts, follower, inner, member, members, send, with_groups, work};
 use broker_tests::common::message;
 use broker_tests::scene::{Scene, texts};
-use plimsoll_broker::api::{NewMessage, Verb};
+use plimsoll_broker_core::api::{NewMessage, Verb};
 use serde_json::json;
 
 fn sized(bytes: usize, message: NewMessage) -> NewMessage {

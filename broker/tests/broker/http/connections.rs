@@ -102,8 +102,8 @@ async fn the_end_answers_what_is_under_way_and_takes_nothing_new() {
     broker.stop().await;
 }
 
-fn jobs() -> plimsoll_broker::name::QueueName {
-    plimsoll_broker::name::QueueName::new("jobs").unwrap()
+fn jobs() -> plimsoll_broker_core::name::QueueName {
+    plimsoll_broker_core::name::QueueName::new("jobs").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::broker::Broker;
 use std::sync::Arc;
 use std::time::Duration;
 use testkit::asynchronous::until;
@@ -42,7 +42,11 @@ async fn stuck(seed: u64, budget: u64) -> (Served, SimFileSystem) {
     let reply = served.ask("POST", "/api/v1/queue/jobs/pause", "").await;
     assert!(matches!(reply.status, 503 | 504), "{reply:?}");
     until("its owner takes no commands", async || {
-        served.broker.show(&plimsoll_broker::name::QueueName::new("jobs").unwrap()).await.is_err()
+        served
+            .broker
+            .show(&plimsoll_broker_core::name::QueueName::new("jobs").unwrap())
+            .await
+            .is_err()
     })
     .await;
     (served, fs)

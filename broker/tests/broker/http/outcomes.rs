@@ -2,7 +2,7 @@
 
 use broker_tests::scene::Scene;
 use broker_tests::served::Served;
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::broker::Broker;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testkit::asynchronous::until;

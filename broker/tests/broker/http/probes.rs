@@ -1,8 +1,8 @@
 //! What load balancers and supervisors ask, and what they are told while the broker starts.
 
 use broker_tests::served::Served;
-use plimsoll_broker::broker::Broker;
 use plimsoll_broker::http::{HttpOptions, Listener};
+use plimsoll_broker_core::broker::Broker;
 use testkit::http::{Conn, request};
 use tokio::net::TcpStream;
 

@@ -2,8 +2,8 @@
 
 use broker_tests::served::Served;
 use broker_tests::still::StillClock;
-use plimsoll_broker::broker::Broker;
 use plimsoll_broker::http::RateHeaders;
+use plimsoll_broker_core::broker::Broker;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 use broker_tests::common::{ask, name, no_backoff, options};
 use broker_tests::served::Served;
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Band, QueueId, Seq, Settled, Verb};
-use plimsoll_broker::backup::{self, Record};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::event::{DeliveredItem, DeliveryId, Event, Place, Stamp, ThrottleEvent};
-use plimsoll_broker::state::Shard;
+use plimsoll_broker_core::api::{Band, QueueId, Seq, Settled, Verb};
+use plimsoll_broker_core::backup::{self, Record};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event::{DeliveredItem, DeliveryId, Event, Place, Stamp, ThrottleEvent};
+use plimsoll_broker_core::state::Shard;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

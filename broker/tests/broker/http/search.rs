@@ -3,7 +3,7 @@
 use super::outcomes::HARD;
 use broker_tests::common::{disk, on_disk};
 use broker_tests::served::Served;
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::broker::Broker;
 use serde_json::{Value, json};
 use testkit::asynchronous::until;
 

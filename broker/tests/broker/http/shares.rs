@@ -65,7 +65,7 @@ async fn leases_beyond_the_bound_stop_only_their_tenant() {
     let served = serve(&scene);
     let [a, b] = prefixes(&served).await;
     for queue in ["a.x", "b.x"] {
-        let messages = vec![plimsoll_broker::api::NewMessage::default(); 30];
+        let messages = vec![plimsoll_broker_core::api::NewMessage::default(); 30];
         scene.beside(queue, json!({})).await.publish_all(messages).await;
     }
     let take = async |served: &Served, token: &str, queue: &str| {

@@ -5,8 +5,8 @@ use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::name;
 use broker_tests::common::no_backoff;
-use plimsoll_broker::api::{Fault, FaultKind, QueueSettings, Verb};
-use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker_core::api::{Fault, FaultKind, QueueSettings, Verb};
+use plimsoll_broker_core::broker::BrokerOptions;
 use std::time::Duration;
 
 const MESSAGES: usize = 6;

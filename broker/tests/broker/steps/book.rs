@@ -1,6 +1,6 @@
 //! What the clients of a broker know of their messages, and what a crash may have made of them.
 
-use plimsoll_broker::api::Fault;
+use plimsoll_broker_core::api::Fault;
 use std::collections::{BTreeMap, btree_map::Entry};
 
 /// How a message stands, as its clients see it.
@@ -147,8 +147,8 @@ impl Book {
             .collect()
     }
 
-    pub(crate) fn seq(&self, name: &str) -> Option<plimsoll_broker::api::Seq> {
-        self.messages.get(name)?.seq.map(plimsoll_broker::api::Seq)
+    pub(crate) fn seq(&self, name: &str) -> Option<plimsoll_broker_core::api::Seq> {
+        self.messages.get(name)?.seq.map(plimsoll_broker_core::api::Seq)
     }
 
     pub(crate) fn receipt(&self, name: &str) -> Option<String> {

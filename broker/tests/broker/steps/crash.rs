@@ -7,8 +7,8 @@ use broker_tests::common;
 use broker_tests::common::sweep;
 use futures_util::StreamExt;
 use plimsoll::fs::sim::{Fault as Broken, NothingPersisted, Reached, Seeded, SimFileSystem, What};
-use plimsoll_broker::api::Fault;
-use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker_core::api::Fault;
+use plimsoll_broker_core::broker::BrokerOptions;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use crate::steps::book::Stands;
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::no_backoff;
-use plimsoll_broker::api::{Overflow, QueueSettings, Verb};
+use plimsoll_broker_core::api::{Overflow, QueueSettings, Verb};
 use std::time::Duration;
 
 struct DropOldest;

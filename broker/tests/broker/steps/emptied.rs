@@ -2,7 +2,7 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
-use plimsoll_broker::api::{QueueSettings, Verb};
+use plimsoll_broker_core::api::{QueueSettings, Verb};
 use std::time::Duration;
 
 /// The clock's leap with each look: the queue must be quiet for ten minutes, and the engine's log for a while.

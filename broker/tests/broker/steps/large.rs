@@ -2,7 +2,7 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
-use plimsoll_broker::api::{QueueSettings, Verb};
+use plimsoll_broker_core::api::{QueueSettings, Verb};
 use std::time::Duration;
 
 /// On a small disk they take several volumes, and the dead one is not worth a copy.

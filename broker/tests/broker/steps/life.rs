@@ -5,10 +5,10 @@ use broker_tests::clock::Clock;
 use broker_tests::common;
 use broker_tests::common::{message, name, on_disk};
 use plimsoll::fs::sim::SimFileSystem;
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Delivered, Fault, NewMessage, QueueSettings, QueueView, Receive, Seq, Settled, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions, StartError};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, StartError};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use crate::steps::book::Stands;
 use crate::steps::life::{LONG, Life, delivered, name_of, sized};
 use broker_tests::common;
 use broker_tests::common::{ask, name};
-use plimsoll_broker::api::{Fault, Overflow, QueueView, Seq, Settled, Verb};
+use plimsoll_broker_core::api::{Fault, Overflow, QueueView, Seq, Settled, Verb};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use plimsoll::fs::sim::{Fault, OpKind, What};
-use plimsoll_broker::api::{NewMessage, QueueSettings, Verb};
-use plimsoll_broker::broker::{BrokerOptions, ShardLog};
+use plimsoll_broker_core::api::{NewMessage, QueueSettings, Verb};
+use plimsoll_broker_core::broker::{BrokerOptions, ShardLog};
 use std::time::Duration;
 
 /// The clock's leap with each look: messages are moved after five minutes.

@@ -4,7 +4,7 @@ use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::no_backoff;
 use futures_util::future::join;
-use plimsoll_broker::api::{QueueSettings, Verb};
+use plimsoll_broker_core::api::{QueueSettings, Verb};
 use std::time::Duration;
 
 struct Purge {

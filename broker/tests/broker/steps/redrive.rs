@@ -2,7 +2,7 @@
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
-use plimsoll_broker::api::{Fault, QueueSettings, Verb};
+use plimsoll_broker_core::api::{Fault, QueueSettings, Verb};
 
 struct Redrive;
 

@@ -5,7 +5,7 @@ use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::no_backoff;
 use futures_util::future::join;
-use plimsoll_broker::api::Verb;
+use plimsoll_broker_core::api::Verb;
 use std::time::Duration;
 
 /// The clock's leap with each look: the broker looks for such messages twice a second.

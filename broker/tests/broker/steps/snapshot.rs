@@ -4,8 +4,8 @@ use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use broker_tests::common::no_backoff;
 use futures_util::future::join_all;
-use plimsoll_broker::api::{QueueSettings, Verb};
-use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker_core::api::{QueueSettings, Verb};
+use plimsoll_broker_core::broker::BrokerOptions;
 use std::time::Duration;
 
 const MESSAGES: usize = 150;

@@ -6,13 +6,13 @@ use broker_tests::common::{ack, ask, message, name, receive, text};
 use broker_tests::scene::{DAY, Scene};
 use broker_tests::still::StillClock;
 use plimsoll::Offset;
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Band, Fault, NewMessage, NoMessages, QueueId, QueueSettings, Seq, Settled, Turn, Verb,
 };
-use plimsoll_broker::broker::{Broker, BrokerOptions};
-use plimsoll_broker::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::state;
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
+use plimsoll_broker_core::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::state;
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use crate::time::start;
 use broker_tests::common;
 use broker_tests::common::{ack, declare, name, publish, receive};
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Settled, Verb};
+use plimsoll_broker_core::api::{Settled, Verb};
 use std::sync::Arc;
 use std::time::Duration;
 use testkit::asynchronous::until;

@@ -11,7 +11,7 @@ mod ttl;
 
 use broker_tests::common::options;
 use broker_tests::still::StillClock;
-use plimsoll_broker::broker::Broker;
+use plimsoll_broker_core::broker::Broker;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The retention for all queues. It is 100 days here, so a round comes every hour.
 
 use broker_tests::scene::{DAY, Scene, of, texts};
-use plimsoll_broker::api::{NewMessage, Verb};
+use plimsoll_broker_core::api::{NewMessage, Verb};
 use serde_json::{Value, json};
 use std::time::Duration;
 

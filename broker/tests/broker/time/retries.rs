@@ -4,9 +4,9 @@ use crate::time::start;
 use broker_tests::common;
 use broker_tests::common::{ask, declare, name, no_backoff, publish, receive, text};
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{NoMessages, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{NoMessages, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@ use crate::time::start;
 use broker_tests::common;
 use broker_tests::common::{message, name, no_backoff, receive, text};
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Counts, NewMessage, QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::{Counts, NewMessage, QueueSettings, Settled, Verb};
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::name::QueueName;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 use crate::binary::{Binary, CANCEL, Numbered, PUBLISH, frame};
 use crate::served::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::event_loop::EventLoop;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event_loop::EventLoop;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -5,8 +5,8 @@ use crate::common::{ack, ask, declare, disk, message, name, on_disk, publish, re
 use plimsoll::Size;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, Reached, SimFileSystem, What};
-use plimsoll_broker::api::{Fault, Verb};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog, StartError};
+use plimsoll_broker_core::api::{Fault, Verb};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog, StartError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,11 +4,11 @@ use crate::common::{ask, events_written};
 use crate::scene::{Scene, TICK, WINDOW, each, of, overall, set, texts};
 use plimsoll::fs::sim::{Fault, OpKind, What};
 use plimsoll::{NewRecord, WriteClass};
-use plimsoll_broker::api::{
+use plimsoll_broker_core::api::{
     Attributes, Band, KeyPart, Missing, NewMessage, NoMessages, QueueId, Seq, Throttle,
 };
-use plimsoll_broker::event::{Event, ThrottleEvent};
-use plimsoll_broker::{logs, message};
+use plimsoll_broker_core::event::{Event, ThrottleEvent};
+use plimsoll_broker_core::{logs, message};
 use serde_json::json;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ pub(crate) fn draw(chance: &mut Rng) -> String {
     // Some stay, because one small bound can keep a run from ever reaching another.
     let lowered_percent = [30, 60, 90][chance.usize(..3)];
     let mut lowered = Vec::new();
-    plimsoll_broker::failpoints::draw_bounds(|name, range| {
+    plimsoll_broker_core::failpoints::draw_bounds(|name, range| {
         // A generator for each, so that a seed keeps its values when a bound is added.
         let mix = |seed: u64, byte| Rng::with_seed(seed ^ u64::from(byte)).u64(..);
         let mut own = Rng::with_seed(name.bytes().fold(chance.get_seed(), mix));

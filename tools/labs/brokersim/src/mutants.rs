@@ -1,7 +1,7 @@
 //! Known mistakes of the product, which a run must find when they are switched on.
 
 use self::Finder::*;
-use plimsoll_broker::failpoints::fail;
+use plimsoll_broker_core::failpoints::fail;
 use plimsoll_cluster::planted::{self, Fault};
 use std::sync::OnceLock;
 

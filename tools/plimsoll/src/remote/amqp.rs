@@ -5,8 +5,8 @@ use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, numbers::count};
 use crate::remote::{self, queue::printable};
 use clap::Subcommand;
-use plimsoll_broker::routing::{Binding, Destination, Exchange, Routing};
-use plimsoll_broker::service::{AmqpConnection, AmqpConnections};
+use plimsoll_broker_core::routing::{Binding, Destination, Exchange, Routing};
+use plimsoll_broker_core::service::{AmqpConnection, AmqpConnections};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use crate::remote::{self, Remote};
 use clap::Args;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use plimsoll_broker::api::{self, JobFigures, Worker};
+use plimsoll_broker_core::api::{self, JobFigures, Worker};
 use serde_json::json;
 
 /// Show for each job name how many jobs finished and failed, and how long they took

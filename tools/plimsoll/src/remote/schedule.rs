@@ -9,7 +9,7 @@ use crate::remote::queue::{pair, printable};
 use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use plimsoll_broker::api::SCHEDULED_MESSAGE_MAX;
+use plimsoll_broker_core::api::SCHEDULED_MESSAGE_MAX;
 use plimsoll_client::{Client, Message, Missed, Published, Schedule, ScheduleView};
 use serde_json::json;
 use std::io::Read;

@@ -20,9 +20,9 @@ use crate::storage::store;
 use crate::{output, signals};
 use clap::Args;
 use plimsoll::pressure::DiskReading;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions, StartError};
-use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions, StartError};
+use plimsoll_broker_core::event_loop::EventLoop;
 use plimsoll_dashboard::Dashboard;
 use secrets::Secrets;
 use std::collections::BTreeSet;
@@ -211,7 +211,7 @@ fn show_shares(BrokerSettings { http, shown, .. }: &mut BrokerSettings) {
 
 /// How many queues have files there.
 fn queues(data: &[PathBuf]) -> usize {
-    let files = data.iter().map(|dir| dir.join("logs").join(plimsoll_broker::logs::QUEUES));
+    let files = data.iter().map(|dir| dir.join("logs").join(plimsoll_broker_core::logs::QUEUES));
     files.filter_map(|dir| std::fs::read_dir(dir).ok()).map(Iterator::count).sum()
 }
 
@@ -275,14 +275,13 @@ fn interrupted() -> StartError {
 
 async fn open(
     options: BrokerOptions,
-    extra: ExtraOptions,
     cluster: Option<ClusterOptions>,
     signal: &Notify,
 ) -> Result<Broker, StartError> {
     let is_node = cluster.is_some();
     // A node may wait long for the others, and can end at any step.
     tokio::select! {
-        started = Box::pin(Broker::start_with(options, extra, cluster)) => started,
+        started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
         () = signal.notified(), if is_node => Err(interrupted()),
     }
 }
@@ -346,22 +345,13 @@ async fn serve(
     event_loop: EventLoop,
 ) -> Result<(), Failure> {
     let mut secrets = Secrets::read(&mut settings)?;
-    let BrokerSettings {
-        broker: options,
-        extra,
-        http,
-        mut access,
-        speaks_amqp,
-        cluster,
-        shown,
-        ..
-    } = settings;
+    let BrokerSettings { broker: options, mut http, speaks_amqp, cluster, shown, .. } = settings;
     let mut speaks_amqp = speaks_amqp.into_iter();
     let for_amqp =
-        Vec::from_iter(access.listen.extract_if(.., |_| speaks_amqp.next() == Some(true)));
+        Vec::from_iter(http.addresses.extract_if(.., |_| speaks_amqp.next() == Some(true)));
     // First: an address that cannot be had is told before anything is made or recovered.
     let (listener, dashboard) =
-        (Listener::bind_with(http, access).map_err(listen_failure)?, Dashboard::default());
+        (Listener::bind(http).map_err(listen_failure)?, Dashboard::default());
     let listener = listener.with_pages(move |request, api| dashboard.respond(request, api));
     let amqp_listeners = amqp::bind(&for_amqp)?;
     let listener = listener.with_other_nodes(cluster.is_some());
@@ -374,7 +364,7 @@ async fn serve(
     let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);
     let began = Instant::now();
-    let opening = open(options.clone(), extra.clone(), cluster, &signal);
+    let opening = open(options.clone(), cluster, &signal);
     let (mut broker, mut server) =
         start(listener.clone().showing(shown.clone()), opening, &secrets, &for_amqp, &signal)
             .await?;
@@ -410,7 +400,7 @@ async fn serve(
             let _ = timeout(LAST_WAIT, tokio::spawn(amqp::stop_both(server, amqp))).await;
             broker.stop().await;
             // A founder waits for nobody, so a signal can wait for it.
-            Broker::start_with(options.clone(), extra.clone(), Some(wanted.options)).await
+            Broker::start_in_cluster(options.clone(), wanted.options).await
         };
         (broker, server) = match start(next, reopening, &secrets, &[], &signal).await {
             Ok((node, server)) => {
@@ -418,7 +408,7 @@ async fn serve(
                 (node, server)
             }
             Err(failure) => {
-                let opening = Broker::start_with(options.clone(), extra.clone(), None);
+                let opening = Broker::start(options.clone());
                 let alone =
                     start(listener.clone().showing(shown.clone()), opening, &secrets, &[], &signal)
                         .await?;

@@ -3,8 +3,8 @@
 use super::secrets::{Secrets, wrong};
 use crate::output::failure::Failure;
 use crate::serve::settings::{BrokerFlags, ClusterSettings};
-use plimsoll_broker::api::Setting;
-use plimsoll_broker::broker::{Broker, ClusterOptions};
+use plimsoll_broker_core::api::Setting;
+use plimsoll_broker_core::broker::{Broker, ClusterOptions};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;

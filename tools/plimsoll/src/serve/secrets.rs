@@ -3,9 +3,9 @@
 use crate::output::failure::Failure;
 use crate::serve::settings::{BrokerSettings, ClusterSettings, TlsFiles};
 use crate::storage::text;
-use plimsoll_broker::access::Secret;
-use plimsoll_broker::broker::Broker;
-use plimsoll_broker::tls::{Certificate, Pem};
+use plimsoll_broker_core::access::Secret;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::tls::{Certificate, Pem};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};

@@ -7,7 +7,7 @@ mod salvage;
 use crate::cluster::nodes::{Nodes, ask, ask_once};
 use crate::support::served::Running;
 use crate::support::{Dir, Run, feed, remember, run};
-use plimsoll_broker::backup::{Record, Verifier};
+use plimsoll_broker_core::backup::{Record, Verifier};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;

@@ -3,8 +3,8 @@
 use crate::cluster::nodes::{Nodes, SECRET, ask};
 use crate::support::Dir;
 use crate::support::served::Running;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions};
 use plimsoll_broker::http::{HttpOptions, Listener};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions};
 use serde_json::{Value, json};
 
 /// Takes the account from the payload, and fails where there is none.

@@ -1,8 +1,8 @@
 //! A broker of today in this process, with a clock of the test's choice, and the simplest client.
 
 use plimsoll::clock::{Clock, SystemClock};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions};
 use plimsoll_broker::http::{HttpOptions, Listener, Server};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

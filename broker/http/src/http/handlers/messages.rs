@@ -5,7 +5,6 @@ use crate::api::{
     Declaration, Fault, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running, SETTLE_MAX,
     Settle, Settled, Settlement, StoredMessage, Verb, WHOLE_BYTES_HEADER,
 };
-use crate::broker::Received;
 use crate::http::answer::Answer;
 use crate::http::error::{Code, Problem};
 use crate::http::large::bytes_in;
@@ -16,6 +15,7 @@ use crate::http::wire::{
     ResultsResponse, SettleRequest, millis, received,
 };
 use crate::name::ConsumerName;
+use plimsoll_broker_core::broker::Received;
 use serde_json::{json, value::RawValue};
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 use super::messages::asked;
 use super::{Call, Given};
 use crate::api::NoMessages;
-use crate::broker::Received;
 use crate::http::answer::{Answer, Sequel};
 use crate::http::error::Problem;
 use crate::http::front::Front;
@@ -13,6 +12,7 @@ use crate::http::wire::{
 };
 use crate::service::{Caller, End, Error, Sink, Subscribe, Subscription};
 use http::header::ACCEPT;
+use plimsoll_broker_core::broker::Received;
 use plimsoll_broker_core::share::Charge;
 use std::sync::Arc;
 

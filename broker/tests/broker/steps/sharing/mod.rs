@@ -7,8 +7,8 @@ use broker_tests::checks::sharing::{self as checks, Machine, SOON, drain, fill};
 use broker_tests::common;
 use broker_tests::common::{message, name, publish, receive};
 use futures_util::future::join;
-use plimsoll_broker::api::{Fault, NewMessage, Verb};
-use plimsoll_broker::broker::{Broker, ShardLog};
+use plimsoll_broker_core::api::{Fault, NewMessage, Verb};
+use plimsoll_broker_core::broker::{Broker, ShardLog};
 use std::path::Path;
 use std::time::Duration;
 

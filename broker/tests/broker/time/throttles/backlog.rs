@@ -3,8 +3,8 @@
 use broker_tests::common::text;
 use broker_tests::scene::{DAY, Scene, TICK, WINDOW, each, of, overall, texts};
 use plimsoll::fs::sim::{Fault, OpKind, What};
-use plimsoll_broker::api::{NewMessage, Verb};
-use plimsoll_broker::event::Event;
+use plimsoll_broker_core::api::{NewMessage, Verb};
+use plimsoll_broker_core::event::Event;
 use serde_json::json;
 use std::time::Duration;
 

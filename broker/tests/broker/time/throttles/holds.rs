@@ -2,7 +2,7 @@
 
 use broker_tests::common;
 use broker_tests::scene::{Scene, WINDOW, each, overall, receipts, texts};
-use plimsoll_broker::api::{Delivered, HoldScope, NoMessages, Settle, Settled, Verb};
+use plimsoll_broker_core::api::{Delivered, HoldScope, NoMessages, Settle, Settled, Verb};
 use serde_json::json;
 use std::time::Duration;
 

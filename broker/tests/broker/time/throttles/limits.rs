@@ -3,8 +3,8 @@
 use broker_tests::common::{ask, receive};
 use broker_tests::scene::{DAY, Scene, TICK, WINDOW, each, overall, set};
 use broker_tests::still::StillClock;
-use plimsoll_broker::api::{Missing, QueueThrottles, Throttle, Verb};
-use plimsoll_broker::event::Event;
+use plimsoll_broker_core::api::{Missing, QueueThrottles, Throttle, Verb};
+use plimsoll_broker_core::event::Event;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ async fn t9_t11_a_start_keeps_the_counts_that_only_another_queues_limit_needs() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_whose_bucket_is_just_opening_is_not_called_empty() {
     use broker_tests::common::{ask, disk, message, name, on_disk};
-    let broker = plimsoll_broker::broker::Broker::start(on_disk(&disk(1))).await.unwrap();
+    let broker = plimsoll_broker_core::broker::Broker::start(on_disk(&disk(1))).await.unwrap();
     let (queue, mut left) = (name("work"), 100);
     let limits = serde_json::json!([{ "count": 1, "per_ms": 10 }]);
     let each = serde_json::json!({ "name": "each", "key": [{ "header": "of" }], "limits": limits });
@@ -190,7 +190,7 @@ async fn a_queue_whose_bucket_is_just_opening_is_not_called_empty() {
     broker.publish(&queue, vec![one; left]).await.unwrap();
     while left > 0 {
         let mut got = broker.receive(&queue, ask(1, std::time::Duration::ZERO)).await.unwrap();
-        assert_ne!(got.why, Some(plimsoll_broker::api::NoMessages::Empty), "{left} are ready");
+        assert_ne!(got.why, Some(plimsoll_broker_core::api::NoMessages::Empty), "{left} are ready");
         got.hand_off.done();
         left -= got.messages.len();
     }

@@ -3,7 +3,7 @@
 use broker_tests::common::no_backoff;
 use broker_tests::scene::{Scene, TICK, WINDOW, each, of, overall, texts};
 use plimsoll::fs::sim::OpKind;
-use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, Seq, Verb};
+use plimsoll_broker_core::api::{Band, Fault, NewMessage, NoMessages, Seq, Verb};
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use serde_json::json;

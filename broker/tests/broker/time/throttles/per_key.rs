@@ -2,7 +2,7 @@
 
 use broker_tests::common::no_backoff;
 use broker_tests::scene::{DAY, Scene, TICK, WINDOW, each, of, texts};
-use plimsoll_broker::api::{Band, NewMessage, NoMessages, QueueSettings, Verb};
+use plimsoll_broker_core::api::{Band, NewMessage, NoMessages, QueueSettings, Verb};
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use super::routes::throttles;
 use super::run::{HOUR_MS, Run};
-use plimsoll_broker::api::RESULT_MAX;
+use plimsoll_broker_core::api::RESULT_MAX;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Fails the test if it leaves out a route or a kind of event.
 
 use super::run::Run;
-use plimsoll_broker::event::{Entry, Event};
+use plimsoll_broker_core::event::{Entry, Event};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use testkit::until;

@@ -3,7 +3,7 @@
 use super::run::{HOUR_MS, Run};
 use super::{Scale, Work, check_with, routes};
 use plimsoll::{NewRecord, WriteClass};
-use plimsoll_broker::event::Entry;
+use plimsoll_broker_core::event::Entry;
 use serde_json::{Value, json};
 use testkit::http::Reply;
 use testkit::until;

@@ -2,8 +2,8 @@
 
 use super::coverage;
 use super::run::{HOUR_MS, LINES, Run};
-use plimsoll_broker::backup::{self, Record};
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::backup::{self, Record};
+use plimsoll_broker_core::name::QueueName;
 use serde_json::{Value, json};
 use std::io::BufRead;
 use testkit::http::Reply;

@@ -8,7 +8,7 @@ use plimsoll::clock::Clock as _;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll::{Level, Log, LogName, LogOptions, Node, Size};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::BufReader;

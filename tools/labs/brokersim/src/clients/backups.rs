@@ -9,7 +9,7 @@ use crate::wait::{self, done, until};
 use brokerlab::client::{Publish, Settled, TOKEN};
 use fastrand::Rng;
 use http::Method;
-use plimsoll_broker::backup::{BadBackup, Record, Verifier};
+use plimsoll_broker_core::backup::{BadBackup, Record, Verifier};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

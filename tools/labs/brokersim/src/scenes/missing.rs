@@ -9,7 +9,7 @@ use crate::wait::{self, done, until};
 use brokerlab::client::Publish;
 use fastrand::Rng;
 use http::Method;
-use plimsoll_broker::failpoints::fail;
+use plimsoll_broker_core::failpoints::fail;
 use serde_json::json;
 
 const QUEUE: &str = "missing";

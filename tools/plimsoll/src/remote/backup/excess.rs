@@ -1,8 +1,8 @@
 //! How far restored queues that drop their oldest messages are above their limits. Held messages come back as ready ones.
 
-use plimsoll_broker::api::Overflow;
-use plimsoll_broker::backup::{Message, Queue};
-use plimsoll_broker::name::QueueName;
+use plimsoll_broker_core::api::Overflow;
+use plimsoll_broker_core::backup::{Message, Queue};
+use plimsoll_broker_core::name::QueueName;
 use std::collections::BTreeMap;
 
 struct Limit {
@@ -18,9 +18,9 @@ pub(super) struct Excess(BTreeMap<QueueName, [Limit; 2]>);
 impl Excess {
     pub(super) fn add_queue(&mut self, queue: &Queue) {
         if queue.settings.overflow == Overflow::DropOldest {
-            let extra = &queue.settings.extra;
-            let bytes = (extra.max_ready_bytes > 0).then_some(extra.max_ready_bytes);
-            let limits = [("max_ready", extra.max_ready), ("max_ready_bytes", bytes)];
+            let bytes =
+                (queue.settings.max_ready_bytes > 0).then_some(queue.settings.max_ready_bytes);
+            let limits = [("max_ready", queue.settings.max_ready), ("max_ready_bytes", bytes)];
             self.0.insert(
                 queue.name.clone(),
                 limits.map(|(setting, max)| Limit { setting, max, ready: 0 }),

@@ -5,7 +5,7 @@ use super::writer::Writer;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use indicatif::{ProgressBar, ProgressFinish};
-use plimsoll_broker::backup::{BadBackup, CHUNK, Frame, Summary, Verifier};
+use plimsoll_broker_core::backup::{BadBackup, CHUNK, Frame, Summary, Verifier};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;

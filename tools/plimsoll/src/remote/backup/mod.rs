@@ -15,7 +15,7 @@ use crate::output::numbers::{count, size};
 use crate::remote;
 use clap::Subcommand;
 use file::Input;
-use plimsoll_broker::backup::Summary;
+use plimsoll_broker_core::backup::Summary;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

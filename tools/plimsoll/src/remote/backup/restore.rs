@@ -7,10 +7,10 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
 use clap::Args;
 use plimsoll::clock::{Clock, SystemClock};
-use plimsoll_broker::api::Band;
-use plimsoll_broker::backup::{CHUNK, Frame, Record, Summary};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::routing::{Change, Routing};
+use plimsoll_broker_core::api::Band;
+use plimsoll_broker_core::backup::{CHUNK, Frame, Record, Summary};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::{Change, Routing};
 use plimsoll_client::{Advice, Client, Error};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ fn placement(text: &str) -> Result<(String, u8), &'static str> {
         .rsplit_once('=')
         .and_then(|(queue, shard)| Some((queue.to_owned(), shard.parse().ok()?)));
     parsed
-        .filter(|(_, shard)| *shard < plimsoll_broker::logs::SHARDS)
+        .filter(|(_, shard)| *shard < plimsoll_broker_core::logs::SHARDS)
         .ok_or("expected a queue and a shard from 0 to 7, such as jobs=3")
 }
 
@@ -106,9 +106,9 @@ impl Plan {
                 let mut bytes = frame.bytes.to_vec();
                 if self.has_earlier_defaults && queue.settings.has_earlier_max_dead() {
                     let mut queue = queue.clone();
-                    queue.settings.base.max_dead = 0;
+                    queue.settings.max_dead = 0;
                     bytes.clear();
-                    plimsoll_broker::backup::put(&mut bytes, &Record::Queue(queue), &[]);
+                    plimsoll_broker_core::backup::put(&mut bytes, &Record::Queue(queue), &[]);
                 }
                 self.queues.push((queue.name.clone(), bytes));
             }

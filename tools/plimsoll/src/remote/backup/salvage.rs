@@ -8,7 +8,7 @@ use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
 use clap::Args;
-use plimsoll_broker::broker::{self, SalvagedShard};
+use plimsoll_broker_core::broker::{self, SalvagedShard};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

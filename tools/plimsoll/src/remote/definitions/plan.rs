@@ -3,11 +3,11 @@
 use super::schedules::Schedules;
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
-use plimsoll_broker::access;
-use plimsoll_broker::api::{QueueConfig, Rates, Webhook};
-use plimsoll_broker::json::{self, leaves};
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::routing::Routing;
+use plimsoll_broker_core::access;
+use plimsoll_broker_core::api::{QueueSettings, Rates, Webhook};
+use plimsoll_broker_core::json::{self, leaves};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::Routing;
 use plimsoll_client::{Grant, Setting, Token};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -133,12 +133,12 @@ pub(super) fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value
 
 const WEBHOOK: &str = "webhook";
 
-fn all_of(settings: &QueueConfig) -> Value {
+fn all_of(settings: &QueueSettings) -> Value {
     settings.all_fields().into()
 }
 
 pub(super) fn without_defaults(mut settings: Value) -> Value {
-    let defaults = all_of(&QueueConfig::default());
+    let defaults = all_of(&QueueSettings::default());
     settings
         .as_object_mut()
         .into_iter()
@@ -192,7 +192,7 @@ impl File {
         )?;
         let Written { queues: pairs, schedules, amqp, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
-        let (mut queues, own) = (BTreeMap::new(), all_of(&QueueConfig::default()));
+        let (mut queues, own) = (BTreeMap::new(), all_of(&QueueSettings::default()));
         let is_newer = |name: &str| {
             known.get(name).is_some() && own.get(name).is_none() && name != "restoring"
         };
@@ -203,7 +203,7 @@ impl File {
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .partition(|(name, _)| is_newer(name));
             let rest = (!newer.is_empty()).then(|| Value::from(rest).to_string());
-            let settings: QueueConfig =
+            let settings: QueueSettings =
                 object(rest.as_deref().unwrap_or(settings.get())).map_err(wrong)?;
             settings.check().map_err(|error| wrong(error.to_string()))?;
             if settings.restoring.is_some() {
@@ -215,7 +215,7 @@ impl File {
         for (queue, all) in schedules.iter().flatten() {
             for (name, definition) in all {
                 let name = QueueName::new(name).map_err(|error| error.to_string())?;
-                plimsoll_broker::broker::check_schedule(&name, definition).map_err(|why| {
+                plimsoll_broker_core::broker::check_schedule(&name, definition).map_err(|why| {
                     format!("schedule {:?} of queue {queue:?}: {why}", name.as_str())
                 })?;
             }
@@ -325,7 +325,7 @@ impl File {
         let after = |name: &str| {
             self.queues.get(name).or(now.get(name).filter(|_| !prune).map(|of| &of.settings))
         };
-        let defaults = all_of(&QueueConfig::default());
+        let defaults = all_of(&QueueSettings::default());
         let mut steps = Vec::new();
         for (name, settings) in &self.queues {
             let wrong = |why: &str| Err(format!("queue {name:?}: {why}"));
@@ -369,7 +369,7 @@ impl File {
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {
                     let read = |of: &Value| {
-                        QueueConfig::deserialize(json!({ "unique_key": of["unique_key"] })).ok()
+                        QueueSettings::deserialize(json!({ "unique_key": of["unique_key"] })).ok()
                     };
                     let may = read(&before)
                         .zip(read(settings))

@@ -7,8 +7,8 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
 use crate::remote::queue::printable;
 use plimsoll_amqp::import::{Import, Report, Severity, Token};
-use plimsoll_broker::catalogue::{CLUSTER_QUEUES_MAX, QUEUES_MAX};
-use plimsoll_broker::routing::{CLUSTER_BYTES_MAX, ENTRIES_MAX, Routing};
+use plimsoll_broker_core::catalogue::{CLUSTER_QUEUES_MAX, QUEUES_MAX};
+use plimsoll_broker_core::routing::{CLUSTER_BYTES_MAX, ENTRIES_MAX, Routing};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 

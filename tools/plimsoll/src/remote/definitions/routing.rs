@@ -3,8 +3,8 @@
 use super::plan::{Change, Step};
 use crate::output::failure::Failure;
 use plimsoll_amqp::import::has_valid_match;
-use plimsoll_broker::name::QueueName;
-use plimsoll_broker::routing::{self, Destination, Routing, built_in};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::{self, Destination, Routing, built_in};
 use plimsoll_client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};

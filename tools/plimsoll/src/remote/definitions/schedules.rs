@@ -2,7 +2,7 @@
 
 use super::plan::{Change, Step, differences};
 use crate::output::failure::Failure;
-use plimsoll_broker::api::ScheduleDefinition;
+use plimsoll_broker_core::api::ScheduleDefinition;
 use plimsoll_client::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

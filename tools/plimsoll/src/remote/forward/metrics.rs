@@ -69,7 +69,7 @@ impl Metrics {
     }
 
     pub(super) fn text(&self, queue: &str, remaining: Option<u64>, failures: u32) -> String {
-        let queue = plimsoll_broker::service::metric_label(queue);
+        let queue = plimsoll_broker_core::service::metric_label(queue);
         let results = ["done", "held", "failed", "rejected"].map(|of| format!(",result=\"{of}\""));
         let one = |value: Option<u64>| {
             value.into_iter().map(|of| (String::new(), of)).collect::<Vec<_>>()

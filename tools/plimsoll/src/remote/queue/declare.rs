@@ -7,7 +7,7 @@ use crate::output::failure::Failure;
 use crate::storage::text;
 use clap::Args;
 use plimsoll::Size;
-use plimsoll_broker::api::SCRIPT_MAX;
+use plimsoll_broker_core::api::SCRIPT_MAX;
 use plimsoll_client::{Client, Declared, Error, Queue, QueueSettings};
 use serde_json::{Map, Value, json};
 
@@ -201,7 +201,7 @@ fn near<'a>(name: &str, all: &'a Value) -> Option<&'a str> {
     if let [whole] = part.collect::<Vec<_>>()[..] {
         return Some(whole);
     }
-    plimsoll_broker::json::nearest(name, names)
+    plimsoll_broker_core::json::nearest(name, names)
 }
 
 #[cfg(test)]

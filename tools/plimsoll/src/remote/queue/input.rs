@@ -3,7 +3,7 @@
 use crate::output::failure::Failure;
 use crate::storage::bytes_json::{Pairs, decode_base64, without_place};
 use crate::storage::stdin;
-use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
+use plimsoll_broker_core::api::LARGE_PAYLOAD_MAX;
 use plimsoll_client::Message;
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -6,7 +6,7 @@ use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BAD, BOLD, GOOD, ODD, styled};
 use crate::remote::throttle;
 use clap::Args;
-use plimsoll_broker::service::Concern;
+use plimsoll_broker_core::service::Concern;
 use plimsoll_client::{Client, Explained, QueueSettings, QueueSummary, QueueView, Totals, Waits};
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ pub(crate) fn in_words(concerns: &[String]) -> (anstyle::Style, String) {
 
 /// Text in one line without control characters, which could do anything to a terminal.
 pub(crate) fn printable(text: &str) -> String {
-    text.replace(plimsoll_broker::name::is_disruptive, "\u{fffd}")
+    text.replace(plimsoll_broker_core::name::is_disruptive, "\u{fffd}")
 }
 
 /// Show a queue: messages, throughput, settings, and why publishers or receivers wait

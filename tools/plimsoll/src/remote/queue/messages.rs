@@ -8,7 +8,7 @@ use crate::output::table::{Cell, Lean};
 use crate::output::{self, BOLD, styled};
 use crate::storage::bytes_json::stamp;
 use clap::Args;
-use plimsoll_broker::api::job_name;
+use plimsoll_broker_core::api::job_name;
 use plimsoll_client::{Client, Found, Origin, Stored, Trace};
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use crate::output::failure::Failure;
 use crate::output::numbers::{count, within};
 use clap::Args;
 use plimsoll::limits::Size;
-use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
+use plimsoll_broker_core::api::LARGE_PAYLOAD_MAX;
 use plimsoll_client::{Client, Error, Group, Message, Published, Queue};
 use serde_json::json;
 use std::io::Read;

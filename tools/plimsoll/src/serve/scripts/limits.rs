@@ -3,7 +3,7 @@
 use nix::sys::signal::{SigEvent, SigevNotify};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
-use plimsoll_broker::script::protocol::TIMEOUT_SIGNAL;
+use plimsoll_broker_core::script::protocol::TIMEOUT_SIGNAL;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::io;
 use std::time::Duration;

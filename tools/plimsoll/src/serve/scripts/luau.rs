@@ -3,7 +3,7 @@
 use super::limits::Watchdog;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Error, Function, Lua, LuaOptions, StdLib, Table, Value};
-use plimsoll_broker::script::protocol::{self, Answer, Input, Interpreter};
+use plimsoll_broker_core::script::protocol::{self, Answer, Input, Interpreter};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 mod limits;
 mod luau;
 
-use plimsoll_broker::script::{self, protocol};
+use plimsoll_broker_core::script::{self, protocol};
 use std::error::Error;
 use std::io;
 use std::os::unix::process::CommandExt;

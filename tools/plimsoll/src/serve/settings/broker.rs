@@ -5,16 +5,16 @@ use super::layers::Layers;
 use crate::output::duration;
 use crate::output::failure::Failure;
 use plimsoll::{Limits, Size};
-use plimsoll_broker::access::Proxies;
-use plimsoll_broker::api::{
+use plimsoll_broker::http::{HttpOptions, Listen};
+use plimsoll_broker_core::access::Proxies;
+use plimsoll_broker_core::api::{
     AMQP_PAYLOAD_MAX, LARGE_PAYLOAD_MAX, PAYLOAD_FLOOR, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX,
     RECEIVE_CEILING, RECEIVE_MAX, Setting,
 };
-use plimsoll_broker::broker::{BrokerOptions, ExtraOptions};
-use plimsoll_broker::catalogue::QUEUES_MAX;
-use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
-use plimsoll_broker::json;
-use plimsoll_broker::logs::SHARDS;
+use plimsoll_broker_core::broker::BrokerOptions;
+use plimsoll_broker_core::catalogue::QUEUES_MAX;
+use plimsoll_broker_core::json;
+use plimsoll_broker_core::logs::SHARDS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -26,11 +26,9 @@ const DEFAULT_DATA: &str = "./plimsoll-data";
 #[derive(Debug)]
 pub(crate) struct BrokerSettings {
     pub(crate) broker: BrokerOptions,
-    pub(crate) extra: ExtraOptions,
     pub(crate) threads: usize,
-    pub(crate) http: HttpOptions,
     /// Its addresses have no certificates yet.
-    pub(crate) access: AccessOptions,
+    pub(crate) http: HttpOptions,
     /// For each address.
     pub(crate) tls: Vec<Option<TlsFiles>>,
     /// For each address, whether it speaks AMQP.
@@ -71,14 +69,14 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     // More shards than threads would only sync more often.
     broker.shards_used = SHARDS.min(threads.try_into().unwrap_or(SHARDS));
     from.number("broker.shards_used", 1..=SHARDS, &mut broker.shards_used)?;
-    let extra = extra(&mut from, broker.payload_max)?;
-    let http = http(&mut from)?;
+    bounds_of_messages(&mut from, &mut broker)?;
+    let mut http = http(&mut from)?;
     let admin_token_file = from.file("access.admin_token_file")?;
-    let mut access = access(&mut from)?;
+    access(&mut from, &mut http)?;
     let has_addresses = from.check_addresses();
     let listeners = (0..from.listeners()).map(|at| listen(&mut from, at, http.listen));
     let (listen, files, speaks_amqp): (_, Vec<_>, Vec<_>) = listeners.collect::<Result<_, _>>()?;
-    access.listen = listen;
+    http.addresses = listen;
     broker.node.limits = limits(&mut from)?;
     broker.rates = super::rates::take(&mut from)?;
     let cluster = super::cluster::take(&mut from)?;
@@ -96,10 +94,8 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     }
     Ok(BrokerSettings {
         broker,
-        extra,
         threads,
         http,
-        access,
         tls,
         speaks_amqp,
         admin_token_file,
@@ -140,15 +136,14 @@ fn payload_max(from: &mut Layers, name: &str, default: usize) -> Result<usize, F
     Ok(max.and_then(|max| max.try_into().ok()).unwrap_or(default))
 }
 
-fn extra(from: &mut Layers, over_http: usize) -> Result<ExtraOptions, Failure> {
-    let (mut extra, what) =
-        (ExtraOptions::default(), "a time from 1s to 365d, without months or years, or \"off\"");
+fn bounds_of_messages(from: &mut Layers, broker: &mut BrokerOptions) -> Result<(), Failure> {
+    let what = "a time from 1s to 365d, without months or years, or \"off\"";
     let read = |text: &str| match text {
         "off" => Some(None),
         time if duration::has_calendar_unit(time) => None,
         time => duration::within("1s", "365d")(time).ok().map(Some),
     };
-    extra.retention = from.text("broker.retention", json!("off"), what, read)?.flatten();
+    broker.retention = from.text("broker.retention", json!("off"), what, read)?.flatten();
     let bound = |text: &str| {
         let (prefix, size) = text.rsplit_once('=')?;
         let size = size.trim().parse::<Size>().ok().filter(|size| size.0 > 0)?;
@@ -156,13 +151,14 @@ fn extra(from: &mut Layers, over_http: usize) -> Result<ExtraOptions, Failure> {
     };
     let what = "a prefix and a size, such as \"acme.=10GiB\"";
     for (prefix, max) in from.list("broker.prefix_bytes", &[], what, bound)?.unwrap_or_default() {
-        if extra.prefix_bytes.insert(prefix.clone(), max).is_some() {
+        if broker.prefix_bytes.insert(prefix.clone(), max).is_some() {
             return Err(Failure::usage(format!("broker.prefix_bytes has {prefix:?} twice")));
         }
     }
-    let default = if over_http < PAYLOAD_MAX { over_http } else { AMQP_PAYLOAD_MAX };
-    extra.amqp_payload_max = Some(payload_max(from, "broker.amqp_payload_max", default)?);
-    Ok(extra)
+    let default =
+        if broker.payload_max < PAYLOAD_MAX { broker.payload_max } else { AMQP_PAYLOAD_MAX };
+    broker.amqp_payload_max = Some(payload_max(from, "broker.amqp_payload_max", default)?);
+    Ok(())
 }
 
 fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
@@ -207,15 +203,14 @@ fn idle_timeouts_without_effect(http: &HttpOptions) -> impl Iterator<Item = Stri
     })
 }
 
-fn access(from: &mut Layers) -> Result<AccessOptions, Failure> {
-    let mut access = AccessOptions::default();
+fn access(from: &mut Layers, http: &mut HttpOptions) -> Result<(), Failure> {
     let what = "a network such as \"10.0.0.0/8\"";
     let proxies = from.list("access.trusted_proxies", &[], what, |text| text.parse().ok())?;
-    access.trusted_proxies = Proxies(proxies.unwrap_or_default());
-    from.time("access.session", ["1m", "30d"], &mut access.session)?;
-    from.number("access.failed_logins", 1..=10_000, &mut access.failed_logins)?;
-    from.time("access.failed_login_every", ["10ms", "1h"], &mut access.failed_login_every)?;
-    Ok(access)
+    http.trusted_proxies = Proxies(proxies.unwrap_or_default());
+    from.time("access.session", ["1m", "30d"], &mut http.session)?;
+    from.number("access.failed_logins", 1..=10_000, &mut http.failed_logins)?;
+    from.time("access.failed_login_every", ["10ms", "1h"], &mut http.failed_login_every)?;
+    Ok(())
 }
 
 /// `cert`, `key` and `client_ca`.
@@ -350,7 +345,7 @@ mod tests {
             ("RATES__TENANTS__ACME__TIER", "free", "the section [rates.tenants]"),
             ("LISTEN__PROTOCOL", "mqtt", "expected \"http\" or \"amqp\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
-            ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
+            ("ACCESS__ADMIN_TOKEN", &secret, "did you mean http.admin_token_file?"),
             ("ACCESS__ADMIN_TOKEN_FILE", &secret, "found a secret"),
             ("LIMITS__DISK__HARD__SHARE", "5", "limits.disk.hard.share: "),
             ("LIMITS__DISK__HARD__SHARE", "50%", "limits.disk"),
@@ -391,7 +386,7 @@ mod tests {
         {
             let mut layers = Layers::default();
             layers.set("listen", &listen, &super::super::layers::Source::Flag("--set"));
-            let all = take(layers).unwrap().access.listen;
+            let all = take(layers).unwrap().http.listen;
             assert_eq!(Vec::from_iter(all.iter().map(|of| of.address.port())), vec![80; count]);
         }
     }

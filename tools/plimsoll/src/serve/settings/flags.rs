@@ -7,7 +7,7 @@ use crate::output;
 use crate::output::failure::Failure;
 use clap::Args;
 use plimsoll_broker::http::HttpOptions;
-use plimsoll_broker::json::{leaves, nearest};
+use plimsoll_broker_core::json::{leaves, nearest};
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -3,8 +3,8 @@
 use crate::output::duration;
 use crate::output::failure::Failure;
 use plimsoll::limits::Size;
-use plimsoll_broker::api::Setting;
-use plimsoll_broker::json::leaves;
+use plimsoll_broker_core::api::Setting;
+use plimsoll_broker_core::json::leaves;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

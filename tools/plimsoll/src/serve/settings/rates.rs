@@ -2,7 +2,7 @@
 
 use super::layers::Layers;
 use crate::output::failure::Failure;
-use plimsoll_broker::api::{RATE_MAX, Rates, Setting};
+use plimsoll_broker_core::api::{RATE_MAX, Rates, Setting};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

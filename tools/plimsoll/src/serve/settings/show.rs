@@ -6,7 +6,7 @@ use crate::output::failure::Failure;
 use crate::output::table::{self, Cell, Lean};
 use crate::remote::{self, Remote};
 use clap::Args;
-use plimsoll_broker::api::Setting;
+use plimsoll_broker_core::api::Setting;
 use serde_json::{Value, json};
 
 /// Show each setting of a broker, and where it comes from

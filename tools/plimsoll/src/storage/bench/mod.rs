@@ -21,7 +21,7 @@ use clap::{Args, ValueEnum};
 use folder::Folder;
 use machine::Machine;
 use plimsoll::fs::{FileSystem, OsFileSystem};
-use plimsoll_broker::machine::{Meter, SHORTEST, Usage};
+use plimsoll_broker_core::machine::{Meter, SHORTEST, Usage};
 use quiet::Ticks;
 use report::Report;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use super::stats::{Bucket, Middle, Percentiles, middle};
 use super::turns::{Case, Group};
 use super::verdict::Disk;
 use plimsoll::fs::Space;
-use plimsoll_broker::machine::Usage;
+use plimsoll_broker_core::machine::Usage;
 use std::time::Duration;
 
 /// All of it.

@@ -8,7 +8,7 @@ use super::verdict::{Cause, Disk, about};
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{BAD, BOLD, ODD, styled};
-use plimsoll_broker::machine::Usage;
+use plimsoll_broker_core::machine::Usage;
 
 /// The longest bar.
 const BAR: u64 = 50;

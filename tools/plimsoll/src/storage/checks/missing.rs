@@ -5,8 +5,8 @@ use crate::storage::view::{self, Store, View};
 use plimsoll::error::ReadError;
 use plimsoll::inspect::{Finding, LogReader, Outcome};
 use plimsoll::{LogName, Offset};
-use plimsoll_broker::logs::ENDS;
-use plimsoll_broker::logs::ends::{self, Ends, Extent};
+use plimsoll_broker_core::logs::ENDS;
+use plimsoll_broker_core::logs::ends::{self, Ends, Extent};
 use std::path::Path;
 
 /// Logs that are missing, or end before records that they are known to have had. Only a broker notes that.

@@ -3,7 +3,7 @@
 use crate::support::served::Running;
 use crate::support::{Dir, command, feed, run, until};
 use nix::sys::signal::Signal;
-use plimsoll_broker::tls::{Certificate, Pem};
+use plimsoll_broker_core::tls::{Certificate, Pem};
 use std::process::Command;
 use testkit::has;
 
