@@ -32,13 +32,13 @@ class Backup(Case):
         until(lambda: self.queue("q")["messages"]["ready"] == 2)
         self.assertEqual(drain(channel, "q"), [b"1", b"new"])
 
-    def test_priority_10_is_kept_where_an_earlier_command_does_not_look(self):
+    def test_priority_10_is_kept(self):
         channel = self.channel()
         channel.queue_declare("q", durable=True, arguments={"x-max-priority": 10})
         for nth, priority in enumerate([10, 9, 10]):
             channel.basic_publish("", "q", str(nth).encode(), pika.BasicProperties(priority=priority))
         file, told = self.save_and_restore()
-        self.assertEqual((file.count(b'{"message":'), told["messages"]), (1, 3))
-        self.assertIn(b'"counts":{"q":{"messages":1,"results":0}}', file)
+        self.assertEqual((file.count(b'{"message":'), told["messages"]), (3, 3))
+        self.assertIn(b'"counts":{"q":{"messages":3,"results":0,"top":2}}', file)
         self.command("queue", "resume", "q")
         self.assertEqual(drain(self.channel(), "q"), [b"0", b"2", b"1"])

@@ -78,7 +78,7 @@ async fn prepare(broker: &Broker) -> String {
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["kept", "dead"]);
     let dead = vec![got.remove(1).receipt];
     assert_eq!(
-        common::settle(&broker, &jobs, Verb::Reject, dead, None).await.unwrap(),
+        common::settle(broker, &jobs, Verb::Reject, dead, None).await.unwrap(),
         [Settled::Done]
     );
     got.remove(0).receipt
@@ -124,7 +124,7 @@ async fn check(broker: &Broker, kept: String, step: &str) {
     }
     let moved = receive(broker, &grave, 9, SOON).await;
     assert_eq!(moved.iter().map(text).collect::<Vec<_>>(), ["dead"], "{step}");
-    let given_back = common::settle(&broker, &jobs, Verb::Nack, vec![kept], None).await.unwrap();
+    let given_back = common::settle(broker, &jobs, Verb::Nack, vec![kept], None).await.unwrap();
     assert_eq!(given_back, [Settled::Done], "{step}");
     let mut found = Vec::new();
     while !found.iter().any(|one| one == "kept") {

@@ -35,7 +35,7 @@ pub struct CopyId {
 impl CopyId {
     /// A node's copy of the meta group.
     #[must_use]
-    pub const fn of_meta(node: NodeId) -> Self {
+    pub(crate) const fn of_meta(node: NodeId) -> Self {
         Self { node, since: 0 }
     }
 }

@@ -31,7 +31,7 @@ impl Members {
 
     /// Whether its vote counts.
     #[must_use]
-    pub fn votes(&self, copy: CopyId) -> bool {
+    pub(crate) fn votes(&self, copy: CopyId) -> bool {
         self.voters.contains(&copy) || self.outgoing.contains(&copy)
     }
 
@@ -46,7 +46,7 @@ impl Members {
     }
 
     /// Whether those for which `counts` holds can commit without the others.
-    pub fn has_majority(&self, counts: impl Fn(CopyId) -> bool) -> bool {
+    pub(crate) fn has_majority(&self, counts: impl Fn(CopyId) -> bool) -> bool {
         let has =
             |of: &BTreeSet<CopyId>| 2 * of.iter().filter(|of| counts(**of)).count() > of.len();
         has(&self.voters) && (!self.is_joint() || has(&self.outgoing))

@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most nodes of a cluster. Each sends heartbeats to all others.
-pub const NODES_MAX: usize = 64;
+pub(crate) const NODES_MAX: usize = 64;
 /// The most shards of a cluster.
-pub const SHARDS_MAX: usize = 1_024;
+pub(crate) const SHARDS_MAX: usize = 1_024;
 /// The most bytes of an address, a zone, or the name of a value.
-pub const TEXT_MAX: usize = 512;
+pub(crate) const TEXT_MAX: usize = 512;
 /// The most bytes of one value.
-pub const VALUE_MAX: usize = 1 << 20;
+pub(crate) const VALUE_MAX: usize = 1 << 20;
 /// The most bytes of records that are appended at once. They must fit an entry.
 pub const RECORDS_MAX: usize = 15 << 20;
 /// The most bytes of all values with their names, and of the journal. They must fit a snapshot.
-pub const VALUES_MAX: usize = 48 << 20;
+pub(crate) const VALUES_MAX: usize = 48 << 20;
 
 /// The newest format of frames, entries and records that this version reads. A version that adds a kind raises it, and writes that kind
 /// only when [`Meta::format`] has reached it.

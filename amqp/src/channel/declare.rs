@@ -11,7 +11,7 @@ use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
-use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow, QueueSettings};
+use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,

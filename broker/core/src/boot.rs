@@ -57,7 +57,7 @@ impl Time {
 
     /// This clock in a boot with this id; [`UNKNOWN`] is a boot that no later one is the same as.
     #[must_use]
-    pub fn in_boot(clock: Arc<dyn Clock>, boot: u64) -> Self {
+    pub(crate) fn in_boot(clock: Arc<dyn Clock>, boot: u64) -> Self {
         Self { clock, boot }
     }
 
@@ -68,7 +68,7 @@ impl Time {
 
     /// Milliseconds of `CLOCK_BOOTTIME`: what deadlines in memory are counted in. Never goes back.
     #[must_use]
-    pub fn boot_ms(&self) -> u64 {
+    pub(crate) fn boot_ms(&self) -> u64 {
         millis(self.clock.elapsed())
     }
 
@@ -110,14 +110,14 @@ fn millis(time: Duration) -> u64 {
 /// Both are of the same boot, so that their boot times can be compared. Boot time that went back is not the same: the
 /// boot id is the machine's, but a container may have a boot time of its own, which begins anew with it.
 #[must_use]
-pub const fn same_boot(then: &Stamp, now: &Stamp) -> bool {
+pub(crate) const fn same_boot(then: &Stamp, now: &Stamp) -> bool {
     then.boot != UNKNOWN && then.boot == now.boot && then.boot_ms <= now.boot_ms
 }
 
 /// Milliseconds from `then` to `now`, from 0 to `most`: of boot time in the same boot, else of the wall clock, which may
 /// have been set in between; hence the bounds.
 #[must_use]
-pub fn elapsed_ms(then: &Stamp, now: &Stamp, most: u64) -> u64 {
+pub(crate) fn elapsed_ms(then: &Stamp, now: &Stamp, most: u64) -> u64 {
     let elapsed = if same_boot(then, now) {
         now.boot_ms - then.boot_ms
     } else {

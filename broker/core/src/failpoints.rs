@@ -62,7 +62,6 @@ macro_rules! planted {
 }
 
 /// The same for the crates of protocols.
-#[doc(hidden)]
 #[inline]
 #[must_use]
 pub fn is_planted(_name: &str) -> bool {
@@ -78,7 +77,6 @@ pub use enabled::*;
 #[cfg(feature = "failpoints")]
 mod enabled {
     use crate::api::Fault;
-    #[doc(hidden)]
     pub use crate::bounds::draw as draw_bounds;
     use crate::broker::StartError;
     pub use fail;

@@ -5,6 +5,8 @@
 //!
 //! This crate is internal: any release may change it. To embed a broker, use `plimsoll-broker`.
 
+#![allow(missing_docs, reason = "it is internal")]
+
 // First, as its macros are used in those behind.
 #[macro_use]
 pub mod failpoints;
@@ -13,7 +15,6 @@ pub mod access;
 mod activity;
 pub mod api;
 mod audit;
-#[doc(hidden)]
 pub mod backup;
 pub mod boot;
 mod bounds;
@@ -39,7 +40,6 @@ mod rpc;
 mod schedule;
 pub mod script;
 pub mod service;
-#[doc(hidden)]
 pub mod share;
 pub mod state;
 mod task;
@@ -48,5 +48,4 @@ mod timetable;
 pub mod tls;
 mod tree;
 mod wire;
-#[doc(hidden)]
 pub mod young;

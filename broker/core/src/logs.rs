@@ -24,16 +24,16 @@ pub const CATALOGUE: &str = "broker/catalogue";
 pub const DIRECTORY: &str = "broker/directory";
 
 /// The log of what was done to queues, in the first data directory.
-pub const AUDIT: &str = "broker/audit";
+pub(crate) const AUDIT: &str = "broker/audit";
 
 /// The log of the outcomes and results that queues keep, in the first data directory.
-pub const RESULTS: &str = "broker/results";
+pub(crate) const RESULTS: &str = "broker/results";
 
 /// The log of stack traces, in the first data directory.
 pub(crate) const TRACES: &str = "broker/traces";
 
 /// The log of what tenants have used of their daily quotas, in the first data directory.
-pub const QUOTAS: &str = "broker/quotas";
+pub(crate) const QUOTAS: &str = "broker/quotas";
 
 /// A log that only a node of a cluster has. The logs of its shards may lag behind those of their groups.
 pub const CLUSTER_META: &str = "cluster/meta";

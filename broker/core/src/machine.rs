@@ -8,7 +8,7 @@ use std::time::Duration;
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// How old figures may be: whoever asks more often gets the same ones again.
-pub const KEPT: Duration = Duration::from_secs(1);
+pub(crate) const KEPT: Duration = Duration::from_secs(1);
 
 /// The shortest time that the use of processors can be counted over.
 pub const SHORTEST: Duration = sysinfo::MINIMUM_CPU_UPDATE_INTERVAL;

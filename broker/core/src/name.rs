@@ -104,7 +104,6 @@ impl fmt::Display for ConsumerName {
 }
 
 /// Whether a character can command a terminal, end a line, or turn the direction of the text after it.
-#[doc(hidden)]
 #[must_use]
 pub fn is_disruptive(character: char) -> bool {
     character.is_control()

@@ -16,5 +16,5 @@ pub mod broker {
 }
 
 use plimsoll_broker_core::{
-    access, api, failpoints, frames, json, machine, name, routing, service, tls,
+    access, api, failpoints, frames, json, message, name, routing, service, tls,
 };

@@ -24,7 +24,7 @@ async fn counts(broker: &Broker, queue: &QueueName) -> Counts {
 async fn reject(broker: &Broker, queue: &QueueName, count: usize) {
     for _ in 0..count {
         let got = receive(broker, queue, 1, SOON).await.remove(0);
-        let settled = common::settle(&broker, queue, Verb::Reject, vec![got.receipt], None).await;
+        let settled = common::settle(broker, queue, Verb::Reject, vec![got.receipt], None).await;
         assert_eq!(settled.unwrap(), [Settled::Done]);
     }
 }

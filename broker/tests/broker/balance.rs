@@ -18,7 +18,7 @@ fn figures(balance: Balance) -> Value {
 async fn reject(broker: &Broker, queue: &QueueName) {
     publish(broker, queue, "rejected").await;
     let receipt = receive(broker, queue, 1, PATIENCE).await.remove(0).receipt;
-    common::settle(&broker, queue, Verb::Reject, vec![receipt], None).await.unwrap();
+    common::settle(broker, queue, Verb::Reject, vec![receipt], None).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,12 +14,12 @@ const SOON: Duration = testkit::PATIENCE;
 async fn fail(broker: &Broker, queue: &QueueName, verb: Verb, error: Option<&str>) {
     let got = receive(broker, queue, 1, SOON).await;
     let receipts = vec![got[0].receipt.clone()];
-    let settled = common::settle(&broker, queue, verb, receipts, error).await.unwrap();
+    let settled = common::settle(broker, queue, verb, receipts, error).await.unwrap();
     assert_eq!(settled, [Settled::Done]);
 }
 
 async fn settle(broker: &Broker, queue: &QueueName, verb: Verb, receipt: &str) -> Settled {
-    common::settle(&broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
+    common::settle(broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 async fn dead(broker: &Broker, queue: &QueueName) -> Vec<DeadMessage> {

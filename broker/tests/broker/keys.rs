@@ -199,7 +199,7 @@ async fn a_queue_has_the_room_for_keys_that_others_do_not_use() {
 async fn end(broker: &Broker, queue: &QueueName, verb: Verb) -> String {
     let got = receive(broker, queue, 1, SOON).await;
     let settled =
-        common::settle(&broker, queue, verb, vec![got[0].receipt.clone()], None).await.unwrap();
+        common::settle(broker, queue, verb, vec![got[0].receipt.clone()], None).await.unwrap();
     assert_eq!(settled, [Settled::Done]);
     text(&got[0]).to_owned()
 }

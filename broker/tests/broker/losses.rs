@@ -130,7 +130,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
     let first = receive(broker, queue, 2, PATIENCE).await;
     let later = Verb::NackAfter(Duration::from_secs(3_600));
     for (one, verb) in first.into_iter().zip([later, Verb::Reject]) {
-        common::settle(&broker, queue, verb, vec![one.receipt], None).await.unwrap();
+        common::settle(broker, queue, verb, vec![one.receipt], None).await.unwrap();
     }
     broker.cancel(queue, Seq(3)).await.unwrap();
     assert_eq!(receive(broker, queue, 1, PATIENCE).await[0].message.seq, Seq(4));
@@ -139,7 +139,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
         let got = receive(broker, queue, left.min(32), PATIENCE).await;
         left -= got.len();
         let receipts = got.into_iter().map(|one| one.receipt).collect();
-        common::settle(&broker, queue, Verb::Ack, receipts, None).await.unwrap();
+        common::settle(broker, queue, Verb::Ack, receipts, None).await.unwrap();
     }
 }
 

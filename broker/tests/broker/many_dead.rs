@@ -24,7 +24,7 @@ async fn reject_all(scene: &Scene) {
         let Some(first) = got.first() else { return };
         let error = format!("error of {}", first.message.seq);
         let (broker, queue) = (&scene.broker, &scene.queue);
-        common::settle(&broker, queue, Verb::Reject, receipts(&got), Some(&error)).await.unwrap();
+        common::settle(broker, queue, Verb::Reject, receipts(&got), Some(&error)).await.unwrap();
         scene.clock.advance(Duration::from_millis(1));
     }
 }

@@ -33,7 +33,7 @@ async fn counts(broker: &Broker, queue: &QueueName) -> Counts {
 async fn reject(broker: &Broker, queue: &QueueName) -> Seq {
     let got = receive(broker, queue, 1, SOON).await.remove(0);
     let (verb, error) = (Verb::Reject, Some("no such address"));
-    let settled = common::settle(&broker, queue, verb, vec![got.receipt], error).await;
+    let settled = common::settle(broker, queue, verb, vec![got.receipt], error).await;
     assert_eq!(settled.unwrap(), [Settled::Done]);
     got.message.seq
 }

@@ -27,7 +27,7 @@ async fn traffic(broker: &Broker, queue: &QueueName) {
             let got = receive(broker, queue, left, SOON).await;
             left -= got.len();
             let receipts = got.into_iter().map(|one| one.receipt).collect();
-            common::settle(&broker, queue, Verb::Ack, receipts, None).await.unwrap();
+            common::settle(broker, queue, Verb::Ack, receipts, None).await.unwrap();
         }
     }
 }

@@ -22,7 +22,7 @@ async fn reject(broker: &Broker, count: usize) {
         let got = receive(broker, &name("jobs"), 1, SOON).await;
         let receipt = vec![got[0].receipt.clone()];
         let error = Some("no such address");
-        let done = common::settle(&broker, &name("jobs"), Verb::Reject, receipt, error).await;
+        let done = common::settle(broker, &name("jobs"), Verb::Reject, receipt, error).await;
         assert_eq!(done.unwrap(), [Settled::Done]);
     }
 }

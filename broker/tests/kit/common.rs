@@ -82,7 +82,7 @@ pub async fn publish(broker: &Broker, queue: &QueueName, payload: &str) -> u64 {
 
 /// Waits for all events so far. A publish does not, so a fault that is injected after it may meet one of them.
 pub async fn events_written(broker: &Broker, queue: &QueueName) {
-    settle(&broker, queue, Verb::Ack, vec![String::new()], None).await.unwrap();
+    settle(broker, queue, Verb::Ack, vec![String::new()], None).await.unwrap();
 }
 
 /// Receives, and takes them over.
@@ -98,7 +98,7 @@ pub async fn receive(
 }
 
 pub async fn ack(broker: &Broker, queue: &QueueName, receipt: &str) -> Settled {
-    settle(&broker, queue, Verb::Ack, vec![receipt.to_owned()], None).await.unwrap()[0]
+    settle(broker, queue, Verb::Ack, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 pub fn text(delivered: &Delivered) -> &str {

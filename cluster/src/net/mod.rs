@@ -11,7 +11,7 @@ mod secret;
 
 pub use links::{Guest, Purpose, Visit};
 pub use parts::{receive, send};
-pub use secret::{CALLS, Secret};
+pub use secret::Secret;
 
 use crate::buffers::Buffers;
 use crate::disk::{Disk, DiskFault};
@@ -219,15 +219,7 @@ impl<M: Machine + Send + 'static> Running<M> {
     /// Opens a connection to the node with this address, for something other than frames.
     ///
     /// # Errors
-    /// It cannot be reached within two seconds, or has another secret.
-    pub async fn visit(&self, address: &str, purpose: Purpose) -> std::io::Result<Visit> {
-        links::visit(&self.dialer, address, Wanted::Member, purpose, self.seat.cluster).await
-    }
-
-    /// The same, if that is the right node.
-    ///
-    /// # Errors
-    /// As [`Running::visit`], or another node has the address.
+    /// It cannot be reached within two seconds, has another secret, or is another node.
     pub async fn visit_node(
         &self,
         node: NodeId,

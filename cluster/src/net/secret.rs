@@ -28,7 +28,7 @@ const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4
 /// A side that has this protocol name (RFC 7301) begins with a [greeting](super::greeting). Earlier versions have none.
 const GREETS: &[u8] = b"plimsoll-2";
 /// A node with this protocol name greets too. Its connections for [requests](super::Purpose::Requests) carry calls, and not HTTP.
-pub const CALLS: &[u8] = b"plimsoll-3";
+pub(crate) const CALLS: &[u8] = b"plimsoll-3";
 
 /// What all nodes of a cluster know, and nobody else. Whoever has it can join, and read and change everything.
 #[derive(Clone)]

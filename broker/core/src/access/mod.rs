@@ -7,7 +7,6 @@ mod secret;
 mod sessions;
 mod strangers;
 mod token;
-#[doc(hidden)]
 pub mod webhook;
 
 pub use address::{Network, Proxies};

@@ -33,9 +33,10 @@ impl Band {
     /// The first of all in their order.
     pub(crate) const FIRST: Self = Self(0);
     /// The last one in their order.
-    pub const LAST: Self = Self::of_amqp(u8::MAX).by(Turn::Due);
+    pub(crate) const LAST: Self = Self::of_amqp(u8::MAX).by(Turn::Due);
     /// How many priorities [`new`](Self::new) takes.
-    pub const COUNT: usize = 10;
+    #[cfg(test)]
+    pub(crate) const COUNT: usize = 10;
     /// The first priority above those. Only AMQP gives it and the higher ones.
     pub(crate) const HIGH: u8 = 10;
 
@@ -46,7 +47,6 @@ impl Band {
     }
 
     /// The same for any priority.
-    #[doc(hidden)]
     #[must_use]
     pub const fn of_amqp(priority: u8) -> Self {
         Self(4 * priority as u16)
@@ -100,7 +100,6 @@ impl Band {
     }
 
     /// As HTTP and scripts see it: at most 9, so that a client can publish a message again as it came.
-    #[doc(hidden)]
     #[must_use]
     pub fn shown_priority(self) -> u8 {
         self.priority().min(Self::HIGH - 1)

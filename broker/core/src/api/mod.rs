@@ -42,10 +42,8 @@ pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
 };
 pub use fault::{Fault, FaultKind, Full};
-#[doc(hidden)]
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
-#[doc(hidden)]
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
     Workers,
@@ -58,24 +56,21 @@ pub use queue::{
     OrderingKeyMissing, Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView,
     Restoring, SettingsError, Waits, WhenDuplicate,
 };
-pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
-#[doc(hidden)]
+pub(crate) use rates::TENANT_MAX;
+pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, Tier};
 pub use running::Running;
 pub(crate) use running::is_valid_progress;
-#[doc(hidden)]
 pub use schedule::ScheduleOutcome;
 pub use schedule::{
-    DUE_HEADER, Missed, SCHEDULE_HEADER, SCHEDULED_MESSAGE_MAX, SCHEDULES_MAX, ScheduleDefinition,
-    SchedulePage, ScheduleRan, ScheduleRun, ScheduleSelection, ScheduleView, ScheduledMessage,
+    Missed, SCHEDULED_MESSAGE_MAX, ScheduleDefinition, SchedulePage, ScheduleRan, ScheduleRun,
+    ScheduleView, ScheduledMessage,
 };
+pub(crate) use schedule::{SCHEDULE_HEADER, SCHEDULES_MAX, ScheduleSelection};
 pub(crate) use search::error_group;
-pub use search::{
-    DeadGroup, DeadGroups, Found, FoundMessage, FoundState, RunNow, SEARCH_MAX, SEARCH_TEXT_MAX,
-    Search, TRACE_MAX, Trace,
-};
-#[doc(hidden)]
+pub use search::{DeadGroup, DeadGroups, Found, FoundMessage, FoundState, RunNow, Search, Trace};
 pub use search::{Fit, MessageWaits, job_name};
 pub(crate) use search::{JOB_HEADERS, job_header};
+pub(crate) use search::{SEARCH_MAX, SEARCH_TEXT_MAX, TRACE_MAX};
 use serde::{Deserialize, Serialize};
 pub(crate) use serial::{is_default, read_payload, write_payload};
 pub use setting::Setting;
@@ -85,12 +80,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 pub use throttle::{
-    ActiveThrottle, BucketView, CountedLimit, Declaration, HOLD_MAX, HeaderFilter, HoldScope,
-    KeyPart, Limit, Missing, QueueThrottle, QueueThrottles, THROTTLES_MAX, Throttle,
-    ThrottleConflict, ThrottleView,
+    ActiveThrottle, BucketView, CountedLimit, Declaration, HeaderFilter, HoldScope, KeyPart, Limit,
+    Missing, QueueThrottle, QueueThrottles, Throttle, ThrottleConflict, ThrottleView,
 };
+pub(crate) use throttle::{HOLD_MAX, THROTTLES_MAX};
 pub use totals::QueueTotals;
-#[doc(hidden)]
 pub(crate) use unique::TENANT_HEADER;
 pub use webhook::{Webhook, WebhookSecret, WebhookSender};
 pub(crate) use webhook::{WebhookKey, WebhookSetter};
@@ -98,32 +92,27 @@ pub(crate) use webhook::{WebhookKey, WebhookSetter};
 /// The most bytes of one payload, unless the broker's settings say otherwise.
 pub const PAYLOAD_MAX: usize = 262_144;
 /// The same over AMQP, as in RabbitMQ 4.
-#[doc(hidden)]
 pub const AMQP_PAYLOAD_MAX: usize = 16 << 20;
 /// No setting is lower: clients gather smaller messages into one request, which a single one would spoil.
-#[doc(hidden)]
 pub const PAYLOAD_FLOOR: usize = 32 << 10;
 /// The largest payload that is ever stored as one record.
 pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 /// No setting allows a larger payload.
 pub const LARGE_PAYLOAD_MAX: usize = 32 << 20;
 /// The most bytes of [`ENVELOPE_HEADER`], beside [`HEADERS_MAX`]: a frame as base64, and what dead letters add.
-#[doc(hidden)]
 pub const LARGE_ENVELOPE_MAX: usize = 192 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
 /// The header in which AMQP keeps a message's exchange, routing key and properties.
 pub const ENVELOPE_HEADER: &str = "plimsoll-amqp";
 /// A header of a large message of which the dashboard gets only the start: the length of its payload.
-#[doc(hidden)]
 pub const WHOLE_BYTES_HEADER: &str = ":whole-bytes";
 /// Beside that header: the prefix of the publisher's token, if it has one.
-#[doc(hidden)]
 pub const PREFIX_HEADER: &str = "plimsoll-amqp-prefix";
 /// The default of a queue's `max_in_flight`, and its largest value.
 pub(crate) const IN_FLIGHT_MAX: u32 = 100_000;
 /// The most bytes of [`ENVELOPE_HEADER`] that are stored in a message's own record.
-pub const ENVELOPE_MAX: usize = 16 << 10;
+pub(crate) const ENVELOPE_MAX: usize = 16 << 10;
 /// The most bytes of the result that an ack carries, as JSON.
 pub const RESULT_MAX: usize = 64 << 10;
 /// The most bytes of a script.
@@ -131,7 +120,7 @@ pub const SCRIPT_MAX: usize = 16 << 10;
 /// The most bytes of an idempotency key.
 pub const KEY_MAX: usize = 255;
 /// How long an idempotency key is remembered from its publish on, in milliseconds, by default and at least.
-pub const KEY_WINDOW_MS: u64 = 5 * 60 * 1_000;
+pub(crate) const KEY_WINDOW_MS: u64 = 5 * 60 * 1_000;
 /// The most messages of one publish, by default.
 pub const PUBLISH_MAX: usize = 1_000;
 /// No setting allows more: other requests wait while a publish is parsed.
@@ -143,19 +132,19 @@ pub const RECEIVE_MAX: usize = 32;
 /// No setting allows more: a queue may have read no more messages ahead.
 pub const RECEIVE_CEILING: usize = 128;
 /// The most bytes of payloads of one receive or peek; one message always fits.
-pub const RECEIVE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const RECEIVE_BYTES_MAX: usize = 1 << 20;
 /// The most messages that one stream may have in flight.
-pub const CREDIT_MAX: usize = 10_000;
+pub(crate) const CREDIT_MAX: usize = 10_000;
 /// The longest wait of one receive, by default.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The shortest and the longest lease.
-pub const LEASE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const LEASE_MIN: Duration = Duration::from_millis(100);
 /// See [`LEASE_MIN`].
-pub const LEASE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
+pub(crate) const LEASE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The longest delay of a message.
 pub const DELAY_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The longest delay of a retry. Earlier versions take no longer one of a publish either.
-pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 24 * 60 * 60);
+pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 24 * 60 * 60);
 
 /// Why a queue is not served yet.
 pub(crate) const RESTORING: &str = "the queue is being restored from a backup";
@@ -247,7 +236,6 @@ pub struct NewMessage {
 
 impl NewMessage {
     /// Its tenant, also in a queue where tenants take no turns.
-    #[doc(hidden)]
     #[must_use]
     pub fn owner(&self) -> Option<&str> {
         self.tenant.as_deref().or_else(|| self.attributes.tenant())
@@ -255,7 +243,7 @@ impl NewMessage {
 
     /// Which of its queue's logs it goes to.
     #[must_use]
-    pub const fn band(&self) -> Band {
+    pub(crate) const fn band(&self) -> Band {
         self.priority.by(match (self.delay_ms, &self.fairness_key, &self.tenant) {
             (1.., ..) => Turn::Due,
             (0, None, None) => Turn::Arrival,

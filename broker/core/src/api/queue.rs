@@ -135,12 +135,10 @@ fn webhook<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<Webhook>>, D
 
 impl QueueSettings {
     /// The default of `max_dead` before 0.5.0. It still bounds what AMQP's consumers reject.
-    #[doc(hidden)]
     pub const EARLIER_MAX_DEAD: u64 = 10_000;
 
     /// If an earlier version stored these, the queue takes the new default. One as AMQP declares it does not: its messages die only by a
     /// rejection.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_earlier_max_dead(&self) -> bool {
         let is_of_amqp =
@@ -256,7 +254,7 @@ pub struct SettingsError {
 impl QueueSettings {
     /// These settings as they may be shown or logged.
     #[must_use]
-    pub fn without_secrets(mut self) -> Self {
+    pub(crate) fn without_secrets(mut self) -> Self {
         self.webhook.iter_mut().for_each(|hook| hook.hide());
         self
     }
@@ -276,7 +274,7 @@ impl QueueSettings {
 
     /// The settings that are left out of JSON at their defaults, with those defaults.
     #[must_use]
-    pub fn omitted_defaults() -> [(&'static str, Value); 12] {
+    pub(crate) fn omitted_defaults() -> [(&'static str, Value); 12] {
         let none = || Value::Array(Vec::new());
         [
             ("throttles", none()),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most bytes of the name of a tenant or a tier.
-pub const TENANT_MAX: usize = 64;
+pub(crate) const TENANT_MAX: usize = 64;
 /// The highest rate and the largest burst.
 pub const RATE_MAX: u64 = 1_000_000_000;
 const TIERS_MAX: usize = 100;
@@ -59,7 +59,6 @@ impl Rates {
     pub(crate) const TENANTS_MAX: usize = TENANTS_MAX;
 
     /// A copy with only these tenants, or with all for `None`.
-    #[doc(hidden)]
     #[must_use]
     pub fn part(&self, tenants: Option<&[&str]>) -> Self {
         let Some(names) = tenants else { return self.clone() };
@@ -272,7 +271,7 @@ pub struct RateLimited {
 impl RateLimited {
     /// The path of the setting that refuses.
     #[must_use]
-    pub fn setting(&self) -> String {
+    pub(crate) fn setting(&self) -> String {
         let field = match self.by {
             RateLimit::Node => return "rates.node.per_second".to_owned(),
             RateLimit::PerSecond => "per_second",

@@ -9,7 +9,6 @@ const PROGRESS_MAX: usize = 256;
 const DEPTH_MAX: usize = 16;
 
 /// What is known of a message in flight.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Running {

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The most schedules of one queue.
-pub const SCHEDULES_MAX: usize = 10_000;
+pub(crate) const SCHEDULES_MAX: usize = 10_000;
 /// The most bytes of a schedule's message, as JSON.
 pub const SCHEDULED_MESSAGE_MAX: usize = 16 << 10;
 /// The header with the name of the schedule that has published a message.
-pub const SCHEDULE_HEADER: &str = "plimsoll-schedule";
+pub(crate) const SCHEDULE_HEADER: &str = "plimsoll-schedule";
 /// The header with its due time in Unix milliseconds. A run on request has none.
-pub const DUE_HEADER: &str = "plimsoll-due-ms";
+pub(crate) const DUE_HEADER: &str = "plimsoll-due-ms";
 
 /// When a schedule publishes, and what. It has either `cron` or `every_ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,7 +188,6 @@ pub struct ScheduleRan {
 }
 
 /// The response to a run on request.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "ScheduleRan"))]
 pub struct ScheduleOutcome {
@@ -201,11 +200,11 @@ pub struct ScheduleOutcome {
 
 /// Chooses a page of schedules.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ScheduleSelection {
+pub(crate) struct ScheduleSelection {
     /// The names of their queues begin with this.
-    pub prefix: String,
+    pub(crate) prefix: String,
     /// They come after this queue and name.
-    pub after: Option<(QueueName, QueueName)>,
+    pub(crate) after: Option<(QueueName, QueueName)>,
     /// The most that are returned.
-    pub limit: usize,
+    pub(crate) limit: usize,
 }

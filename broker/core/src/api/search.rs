@@ -6,11 +6,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a stack trace.
-pub const TRACE_MAX: usize = 8 << 10;
+pub(crate) const TRACE_MAX: usize = 8 << 10;
 /// The most bytes of each text that a search looks for.
-pub const SEARCH_TEXT_MAX: usize = 1 << 10;
+pub(crate) const SEARCH_TEXT_MAX: usize = 1 << 10;
 /// The most messages that one step of a search returns.
-pub const SEARCH_MAX: usize = 1_000;
+pub(crate) const SEARCH_MAX: usize = 1_000;
 
 /// Where a message stands, as lists and searches say it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,14 +64,12 @@ pub(crate) fn job_header(headers: &[(String, String)]) -> Option<&(String, Strin
 }
 
 /// The name of the job that a message with these headers is.
-#[doc(hidden)]
 #[must_use]
 pub fn job_name(headers: &[(String, String)]) -> Option<&str> {
     job_header(headers).map(|(_, value)| value.as_str())
 }
 
 /// How a message has a text. The better one is the greater.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fit {
@@ -182,7 +180,6 @@ pub struct FoundMessage {
 }
 
 /// A reason why one message waits.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct MessageWaits {

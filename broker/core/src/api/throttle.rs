@@ -12,9 +12,9 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 /// The most throttles of one queue.
-pub const THROTTLES_MAX: usize = 8;
+pub(crate) const THROTTLES_MAX: usize = 8;
 /// The longest hold.
-pub const HOLD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 const LIMITS_MAX: usize = 4;
 const COUNT_MAX: u32 = 1_000_000_000;

@@ -13,7 +13,6 @@ impl QueueSettings {
     }
 
     /// Whether its unique key can become `new`. Any key but that of named jobs could make repeats of stored messages by surprise.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_get_unique_key(&self, new: &[KeyPart]) -> bool {
         self.unique_key == new

@@ -208,7 +208,6 @@ impl Failed {
     }
 
     /// Whether its cause has probably passed.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_passed(&self) -> bool {
         self.reason == Self::INTERRUPTED

@@ -9,6 +9,7 @@ use crate::owner::Blocked;
 use crate::script::Failing;
 use plimsoll::{Attention, Level, LimitReason, Node};
 
+#[doc(hidden)]
 impl Broker {
     /// What an operator should know now, disks and memory first. Reads memory only.
     #[must_use]

@@ -6,6 +6,7 @@ use crate::audit::{Action, Actor};
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo};
 
+#[doc(hidden)]
 impl Broker {
     /// At most `max` entries of the audit log with higher ids than `after`, the oldest first. The last 10,000 are kept. Reads
     /// memory only and never waits.

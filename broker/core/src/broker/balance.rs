@@ -6,6 +6,7 @@ use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::Command;
 
+#[doc(hidden)]
 impl Broker {
     /// What became of a queue's messages.
     ///

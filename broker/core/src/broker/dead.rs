@@ -14,6 +14,7 @@ pub(crate) const REDRIVE_MAX: usize = 1_000;
 /// The most dead messages of one page.
 pub(super) const PAGE_MAX: usize = 1_000;
 
+#[doc(hidden)]
 impl Broker {
     /// Dead messages by number, those above `after`, at most `max` (1 to 1,000): why and when each died. Reads no disk.
     ///

@@ -16,6 +16,7 @@ use std::sync::Arc;
 /// Kept rates with at most so many tenants are written whole.
 const WHOLE_TENANTS: usize = 100;
 
+#[doc(hidden)]
 impl Broker {
     /// The limits in force, which all data directories share.
     #[must_use]

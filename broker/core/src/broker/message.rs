@@ -6,6 +6,7 @@ use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, Deed};
 
+#[doc(hidden)]
 impl Broker {
     /// A message with its payload, and where it stands.
     ///

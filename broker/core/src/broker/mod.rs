@@ -41,7 +41,6 @@ mod webhook;
 pub(crate) use crate::audit::Actor;
 pub(crate) use crate::owner::{Credit, Held, Shown};
 pub use crate::owner::{Handoff, Received, ShardLog};
-#[doc(hidden)]
 pub use cluster::parse_question;
 
 pub(crate) use catalogue::RoutingError;
@@ -57,7 +56,6 @@ pub use salvage::{Salvage, SalvagedShard};
 pub use schedules::check_schedule;
 pub use stats::BrokerStats;
 pub use survey::QueueHistory;
-#[doc(hidden)]
 pub use usage::{deduct_finished, without_base};
 
 use crate::activity::Histogram;
@@ -145,17 +143,6 @@ impl Inner {
 }
 
 impl Broker {
-    /// Queues that cannot be read or written, by name: why, and since when in Unix milliseconds. How many messages they hold is
-    /// not known. Reads memory only and never waits.
-    #[must_use]
-    pub fn troubled(&self) -> Vec<(QueueName, String, u64)> {
-        self.inner.registry.troubled()
-    }
-
-    pub(crate) fn is_troubled(&self, name: &QueueName) -> bool {
-        self.inner.registry.find(name).is_ok_and(|listed| listed.is_troubled())
-    }
-
     /// Opens storage, catalogue, shards and queues. Accepts everything from when it returns.
     ///
     /// # Errors
@@ -174,51 +161,6 @@ impl Broker {
         cluster: impl Into<Option<ClusterOptions>>,
     ) -> Result<Self, StartError> {
         Self::begin(options, cluster.into()).await
-    }
-
-    fn begin(
-        options: BrokerOptions,
-        cluster: Option<ClusterOptions>,
-    ) -> Boxed<'static, Result<Self, StartError>> {
-        boxed(async move {
-            let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
-            broker.inner.settings.apply_kept_limits().await;
-            if let Some(cluster) = broker.cluster() {
-                cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
-            } else {
-                broker.inner.begin_retention();
-                // With many queues it goes on in the background.
-                let migration = catalogue::migrate(Arc::downgrade(&broker.inner.catalogue));
-                let _ = tokio::time::timeout(Duration::from_secs(2), crate::task::spawn(migration))
-                    .await;
-            }
-            Ok(broker)
-        })
-    }
-
-    pub(crate) fn bounds(&self) -> Bounds {
-        self.inner.bounds
-    }
-
-    pub(crate) fn feed(&self) -> &Arc<Feed> {
-        &self.inner.activity.feed
-    }
-
-    pub(crate) fn outcomes(&self) -> &Outcomes {
-        &self.inner.results.outcomes
-    }
-
-    pub(crate) fn time(&self) -> &Time {
-        &self.inner.time
-    }
-
-    /// How long publishes took to be confirmed, and how long messages waited for their first delivery.
-    pub(crate) fn histograms(&self) -> [&Histogram; 2] {
-        [&self.inner.activity.confirms, &self.inner.activity.waits]
-    }
-
-    pub(crate) fn totals_of(&self, name: &QueueName) -> Result<QueueTotals, Fault> {
-        Ok(self.inner.registry.find(name)?.totals())
     }
 
     /// Takes no new work, answers what is under way, closes the storage clean. Calls made from now on are answered with
@@ -271,6 +213,66 @@ impl Broker {
                 Err(_) => tracing::error!("the disk hangs: the storage was not closed"),
             }
         }
+    }
+}
+
+// Only Plimsoll's own crates use the other methods.
+#[doc(hidden)]
+impl Broker {
+    /// Queues that cannot be read or written, by name: why, and since when in Unix milliseconds. How many messages they hold is
+    /// not known. Reads memory only and never waits.
+    #[must_use]
+    pub fn troubled(&self) -> Vec<(QueueName, String, u64)> {
+        self.inner.registry.troubled()
+    }
+
+    pub(crate) fn is_troubled(&self, name: &QueueName) -> bool {
+        self.inner.registry.find(name).is_ok_and(|listed| listed.is_troubled())
+    }
+
+    fn begin(
+        options: BrokerOptions,
+        cluster: Option<ClusterOptions>,
+    ) -> Boxed<'static, Result<Self, StartError>> {
+        boxed(async move {
+            let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
+            broker.inner.settings.apply_kept_limits().await;
+            if let Some(cluster) = broker.cluster() {
+                cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
+            } else {
+                broker.inner.begin_retention();
+                // With many queues it goes on in the background.
+                let migration = catalogue::migrate(Arc::downgrade(&broker.inner.catalogue));
+                let _ = tokio::time::timeout(Duration::from_secs(2), crate::task::spawn(migration))
+                    .await;
+            }
+            Ok(broker)
+        })
+    }
+
+    pub(crate) fn bounds(&self) -> Bounds {
+        self.inner.bounds
+    }
+
+    pub(crate) fn feed(&self) -> &Arc<Feed> {
+        &self.inner.activity.feed
+    }
+
+    pub(crate) fn outcomes(&self) -> &Outcomes {
+        &self.inner.results.outcomes
+    }
+
+    pub(crate) fn time(&self) -> &Time {
+        &self.inner.time
+    }
+
+    /// How long publishes took to be confirmed, and how long messages waited for their first delivery.
+    pub(crate) fn histograms(&self) -> [&Histogram; 2] {
+        [&self.inner.activity.confirms, &self.inner.activity.waits]
+    }
+
+    pub(crate) fn totals_of(&self, name: &QueueName) -> Result<QueueTotals, Fault> {
+        Ok(self.inner.registry.find(name)?.totals())
     }
 
     /// The storage of each data directory: levels, statistics, limits.
@@ -593,7 +595,6 @@ impl Broker {
 }
 
 /// Reads any bytes as the JSON that nodes store and exchange beside their queues, for fuzzing.
-#[doc(hidden)]
 pub fn parse_shared(bytes: &[u8]) {
     crate::outcome::parse(bytes);
     crate::rates::parse(bytes);

@@ -42,7 +42,6 @@ pub struct Salvage {
     /// What was found of each shard.
     pub shards: Vec<SalvagedShard>,
     /// What is missing beside the messages that the file names, in sentences.
-    #[doc(hidden)]
     pub losses: Vec<String>,
     /// The leads need them.
     _copies: mirror::Salvaged,

@@ -32,6 +32,7 @@ fn check_receipts(receipts: &[String]) -> Result<(), Fault> {
     Ok(())
 }
 
+#[doc(hidden)]
 impl Broker {
     /// Settles deliveries: one append, and a result for each receipt. Goes on when the caller leaves.
     ///

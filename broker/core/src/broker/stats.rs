@@ -54,6 +54,7 @@ pub struct BrokerStats {
     pub prefetch_reductions: u64,
 }
 
+#[doc(hidden)]
 impl Broker {
     /// Numbers. Reads memory only.
     #[must_use]

@@ -29,6 +29,7 @@ const GATHER_SLOW_US: u64 = 5_000_000;
 /// Who counts a throttle: this node's grantor, or the lender if it is shared.
 type Counter = Option<Arc<Lending>>;
 
+#[doc(hidden)]
 impl Broker {
     /// Replaces or renews a session's set. Gives all throttles of the queue when that is durable.
     ///

@@ -5,6 +5,7 @@ use crate::access::{Grant, Keyring, Secret, Token};
 use crate::api::Fault;
 use std::sync::Arc;
 
+#[doc(hidden)]
 impl Broker {
     pub(crate) fn keyring(&self) -> Arc<Keyring> {
         Arc::clone(&self.inner.catalogue.keyring)

@@ -40,7 +40,6 @@ pub enum AdminChange {
     /// Exchanges, bindings or flags of a queue change. A single broker writes only durable ones.
     Routing(crate::routing::Change),
     /// A merge patch of the kept rates.
-    #[doc(hidden)]
     RatesPatch(Map<String, Value>),
 }
 

@@ -136,13 +136,14 @@ impl Loader {
 
     /// Records since the last whole compaction, or since the first: for [`Catalogue::wants_compaction`].
     #[must_use]
-    pub const fn records_since(&self) -> u64 {
+    pub(crate) const fn records_since(&self) -> u64 {
         self.since
     }
 
     /// Before which offset the log may be freed: where the last whole compaction begins, if there is one.
     #[must_use]
-    pub fn begin_offset(&self) -> Option<Offset> {
+    #[cfg(test)]
+    pub(crate) fn begin_offset(&self) -> Option<Offset> {
         self.begin
     }
 

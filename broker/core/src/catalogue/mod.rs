@@ -31,11 +31,10 @@ use std::ops::Bound;
 /// The most queues of a broker. Each is kept in memory.
 pub const QUEUES_MAX: usize = 100_000;
 /// The same for a cluster.
-#[doc(hidden)]
 pub const CLUSTER_QUEUES_MAX: usize = 20_000;
 
 /// The most data directories of a broker.
-pub const DIRECTORIES_MAX: usize = 256;
+pub(crate) const DIRECTORIES_MAX: usize = 256;
 
 /// Fewer records than these are read again at a start rather than compacted.
 const COMPACT_AFTER: u64 = 1_000;
@@ -159,7 +158,7 @@ impl Catalogue {
 
     /// The settings of a queue of which this version does not know all: it must not be served, nor changed.
     #[must_use]
-    pub fn newer(&self, id: QueueId) -> Option<&Newer> {
+    pub(crate) fn newer(&self, id: QueueId) -> Option<&Newer> {
         self.newer.get(&id)
     }
 
@@ -360,7 +359,7 @@ impl Catalogue {
 
     /// It is worth it, with so many records since the last one (or since the first record).
     #[must_use]
-    pub fn wants_compaction(&self, records_since: u64) -> bool {
+    pub(crate) fn wants_compaction(&self, records_since: u64) -> bool {
         // Four times what it writes: the log stays in proportion, and so does the work.
         records_since >= COMPACT_AFTER
             && records_since / 4 >= self.records() as u64 + admin::weight(&self.admin.rates)

@@ -12,7 +12,8 @@ impl Catalogue {
     /// Settings out of bounds, too many queues, or another directory than the queue has: [`Fault::Invalid`]. Other settings
     /// without `if_match`: [`Fault::OtherSettings`]. Another revision than `if_match`, or no such queue with it:
     /// [`Fault::OtherRevision`].
-    pub fn plan_declare(
+    #[cfg(test)]
+    pub(crate) fn plan_declare(
         &self,
         name: &QueueName,
         settings: &QueueSettings,
@@ -145,7 +146,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`Fault::NoQueue`]; another revision than `if_match`: [`Fault::OtherRevision`].
-    pub fn plan_delete(
+    pub(crate) fn plan_delete(
         &self,
         name: &QueueName,
         if_match: Option<u64>,

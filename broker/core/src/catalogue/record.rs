@@ -100,7 +100,7 @@ pub struct Newer {
 impl Newer {
     /// Why the queue is not served, and what helps.
     #[must_use]
-    pub fn why(&self) -> String {
+    pub(crate) fn why(&self) -> String {
         let names = self.unknown.join(", ");
         let (settings, them) =
             if self.unknown.len() == 1 { ("setting", "it") } else { ("settings", "them") };

@@ -202,13 +202,13 @@ impl DedupIndex {
     }
 
     /// Changes how much memory they may take; what is over it leaves with the next entry.
-    pub const fn set_max_bytes(&mut self, max_bytes: usize) {
+    pub(crate) const fn set_max_bytes(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes;
     }
 
     /// The hashes that this index is kept in; for hashing contents elsewhere than where the index is.
     #[must_use]
-    pub const fn digests(&self) -> Digests {
+    pub(crate) const fn digests(&self) -> Digests {
         self.digests
     }
 
@@ -322,12 +322,13 @@ impl DedupIndex {
 
     /// When the next entry's time is over, if there is one: [`DedupIndex::expire`] need not be called before.
     #[must_use]
-    pub fn next_expiry(&self) -> Option<u64> {
+    #[cfg(test)]
+    pub(crate) fn next_expiry(&self) -> Option<u64> {
         self.store.next_expiry().into_iter().chain(self.long.store.next_expiry()).min()
     }
 
     /// Forgets what belongs to a queue that is deleted, claims too. Looks at all entries.
-    pub fn remove_queue(&mut self, queue: QueueId) {
+    pub(crate) fn remove_queue(&mut self, queue: QueueId) {
         self.store_mut(queue).remove_queue(queue);
         self.long.windows.remove(&queue);
         self.newest.remove(&queue);
@@ -336,7 +337,13 @@ impl DedupIndex {
     /// The live entries whose messages' records lie before `before`, in the order of these, and are not in the dedup log yet:
     /// to be written there, see [`encode`], before the log is freed up to there.
     #[must_use]
-    pub fn carry(&self, queue: QueueId, band: Band, before: Offset, now: u64) -> Vec<CarriedEntry> {
+    pub(crate) fn carry(
+        &self,
+        queue: QueueId,
+        band: Band,
+        before: Offset,
+        now: u64,
+    ) -> Vec<CarriedEntry> {
         self.uncarried(queue, band, before, now).collect()
     }
 
@@ -363,7 +370,7 @@ impl DedupIndex {
     }
 
     /// These are durable in the dedup log, and need not be carried again.
-    pub fn carried(&mut self, marks: &[CarriedEntry]) {
+    pub(crate) fn carried(&mut self, marks: &[CarriedEntry]) {
         marks.iter().for_each(|carried| {
             self.store_mut(carried.queue).set_carried(carried.id, carried.mark.seq)
         });
@@ -382,7 +389,7 @@ impl DedupIndex {
 
     /// At load: an entry from the message's own record, with that record's wall-clock time, which is all there is: see
     /// [`boot::elapsed_ms`].
-    pub fn restore_message<'a>(
+    pub(crate) fn restore_message<'a>(
         &mut self,
         queue: QueueId,
         key: impl Into<Key<'a>>,
@@ -453,7 +460,7 @@ impl DedupIndex {
 
     /// How many entries left before their time for want of room.
     #[must_use]
-    pub const fn dropped(&self) -> u64 {
+    pub(crate) const fn dropped(&self) -> u64 {
         self.dropped
     }
 

@@ -314,6 +314,7 @@ impl Store {
         false
     }
 
+    #[cfg(test)]
     pub(super) fn next_expiry(&self) -> Option<u64> {
         self.ages.peek().map(|age| age.0.0)
     }

@@ -8,7 +8,7 @@ use crate::api::QueueId;
 
 /// The most bytes of one part of a snapshot. It must fit into the storage's smallest file, which has 64 KiB: while nothing
 /// is free there are no others, and without a snapshot no file of events is ever freed.
-pub const PART_MAX: usize = 32 << 10;
+pub(crate) const PART_MAX: usize = 32 << 10;
 
 /// One record of an event log.
 ///

@@ -11,18 +11,21 @@ pub(crate) mod tests;
 
 pub use crate::api::DeadReason;
 pub use codec::{decode, encode};
-pub use entry::{Entry, PART_MAX};
-pub use throttle::{BucketId, Draws, Hold, NO_QUEUE, ThrottleEvent, ThrottleSet};
+pub use entry::Entry;
+pub(crate) use entry::PART_MAX;
+pub(crate) use throttle::NO_QUEUE;
+pub use throttle::{BucketId, Draws, Hold, ThrottleEvent, ThrottleSet};
 pub use wire::BadEvent;
+pub(crate) use young::STUBS_MAX;
+pub use young::YoungEntry;
 pub(crate) use young::put_publish;
-pub use young::{STUBS_MAX, YoungEntry};
 
 use crate::api::{Band, QueueId, Seq};
 use crate::name::ConsumerName;
 use plimsoll::Offset;
 
 /// The most bytes of what a consumer says went wrong with a message.
-pub const ERROR_MAX: usize = 256;
+pub(crate) const ERROR_MAX: usize = 256;
 
 /// A stored delay from this on counts seconds, because a year has more milliseconds than 32 bits hold.
 const IN_SECONDS: u32 = 1 << 31;

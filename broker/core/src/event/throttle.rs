@@ -7,7 +7,7 @@ use crate::api::{KEY_MAX, KeyPart, Limit, Missing, QueueId, Throttle};
 use serde::{Deserialize, Serialize};
 
 /// The queue of events about buckets, which outlive their queues. No queue has this number.
-pub const NO_QUEUE: QueueId = QueueId(0);
+pub(crate) const NO_QUEUE: QueueId = QueueId(0);
 
 const DECLARED: u64 = 2;
 const DRAWN: u64 = 3;
@@ -94,7 +94,6 @@ pub enum ThrottleEvent {
     /// For snapshots: these messages have attempts that do not count only because they were excused.
     NotRedriven(Vec<DeliveryId>),
     /// These deliveries are the last ones of their messages. Any end but an ack is written as a withdrawal.
-    #[doc(hidden)]
     Cancelling(Vec<DeliveryId>),
 }
 

@@ -11,7 +11,7 @@ const PUBLISH: u8 = 0x21;
 pub(super) const STUBS: u8 = 0x22;
 
 /// The most stubs of one entry.
-pub const STUBS_MAX: u32 = 4_096;
+pub(crate) const STUBS_MAX: u32 = 4_096;
 
 /// See the top of the module. These entries change no state, and no snapshot stands for them.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// What an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the reference of events describes each")]
 pub enum Kind {
     Published,
     Delivered,

@@ -18,7 +18,7 @@ pub struct Life {
 impl Life {
     /// How much of it is left: by boot time in the same boot, else by the wall clock, from nothing to all of it.
     #[must_use]
-    pub fn left_ms(&self, now: &Stamp) -> u64 {
+    pub(crate) fn left_ms(&self, now: &Stamp) -> u64 {
         self.ttl_ms - elapsed_ms(&self.since, now, self.ttl_ms)
     }
 
@@ -52,7 +52,7 @@ impl Life {
 }
 
 /// Appends when a message is published to its headers, behind the publisher's fields.
-pub fn put_stamp(at: &Stamp, out: &mut Vec<u8>) {
+pub(crate) fn put_stamp(at: &Stamp, out: &mut Vec<u8>) {
     let parts = [at.boot, at.boot_ms, at.wall_ms].map(u64::to_le_bytes);
     fields::put(out, tag::PUBLISHED, parts.as_flattened());
 }

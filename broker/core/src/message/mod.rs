@@ -14,8 +14,9 @@ mod search;
 mod tests;
 
 pub(crate) use large::{Reference, encode_large_headers, long_envelope};
-pub use life::{Life, put_stamp};
-pub use origin::put_moved_from;
+pub use life::Life;
+pub(crate) use life::put_stamp;
+pub(crate) use origin::put_moved_from;
 pub use properties::{Properties, put_attributes, put_tenant};
 pub use search::Excerpt;
 pub(crate) use search::Matcher;
@@ -105,7 +106,7 @@ pub enum BadMessage {
 /// The headers of a *stub*: a record without a payload that keeps the offset of a message that was finished before it reached its
 /// queue's log. Only [`decode_head`] takes it.
 #[must_use]
-pub fn stub(head: &MessageHead) -> Vec<u8> {
+pub(crate) fn stub(head: &MessageHead) -> Vec<u8> {
     let mut out = Vec::new();
     encode_headers(head, &NewMessage::default(), &mut out);
     fields::put(&mut out, tag::STUB, &[]);
@@ -218,7 +219,7 @@ pub fn decode_key(headers: &[u8]) -> Result<Option<&str>, BadMessage> {
 ///
 /// # Errors
 /// [`BadMessage`], whatever the bytes.
-pub fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
+pub(crate) fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
     let mut size = payload;
     for field in split(headers)?.1 {
         size += match field? {
@@ -240,16 +241,10 @@ pub fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
     Ok(size as u64)
 }
 
-/// The fairness key, without allocating. What cannot be read has none.
-#[must_use]
-pub fn decode_fairness_key(headers: &[u8]) -> Option<&str> {
-    Properties::of(headers).ok()?.fairness_key()
-}
-
 /// In which queue, and as which message, the original of a copy stood, if this is one: a dead letter, or what a redrive has moved.
 /// What cannot be read is none.
 #[must_use]
-pub fn decode_origin(headers: &[u8]) -> Option<(QueueId, Seq)> {
+pub(crate) fn decode_origin(headers: &[u8]) -> Option<(QueueId, Seq)> {
     let (_, mut fields) = split(headers).ok()?;
     fields.find_map(|field| match field {
         Ok(Field::DeadLetter(value)) => origin::identity(value),

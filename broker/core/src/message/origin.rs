@@ -20,7 +20,7 @@ pub(super) fn put(out: &mut Vec<u8>, letter: &DeadLetter) {
 }
 
 /// Appends where a message stood before a redrive moved it to its headers, behind the stamp of its publish.
-pub fn put_moved_from(message: &NewMessage, out: &mut Vec<u8>) {
+pub(crate) fn put_moved_from(message: &NewMessage, out: &mut Vec<u8>) {
     if let Some((queue, seq)) = message.moved_from {
         let parts = [queue.0, seq.0].map(u64::to_le_bytes);
         fields::put(out, fields::tag::MOVED_FROM, parts.as_flattened());

@@ -37,7 +37,7 @@ impl<'a> Properties<'a> {
 
     /// The tenant.
     #[must_use]
-    pub fn tenant(mut self) -> Option<&'a str> {
+    pub(crate) fn tenant(mut self) -> Option<&'a str> {
         self.0.find_map(|field| match field {
             Ok(Field::Tenant(tenant)) => Some(tenant),
             _ => None,
@@ -46,7 +46,7 @@ impl<'a> Properties<'a> {
 
     /// The value of an attribute.
     #[must_use]
-    pub fn attribute(mut self, name: &str) -> Option<&'a str> {
+    pub(crate) fn attribute(mut self, name: &str) -> Option<&'a str> {
         self.0.find_map(|field| match field {
             Ok(Field::Attribute(found, value)) if found == name => Some(value),
             _ => None,

@@ -14,7 +14,6 @@ const PAIR: usize = 8;
 const PREVIEW: (usize, usize) = (200, 60);
 
 /// As much of a finished message as is kept with its outcome.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Excerpt {

@@ -168,7 +168,6 @@ fn q5_a_delay_is_measured_as_a_life_is_and_the_life_begins_behind_it() {
     put_stamp(&since, &mut bytes);
     assert!(bytes.windows(10).any(|field| field == b"\x06\x08\x34\x12\0\0\0\0\0\0"));
     assert!(bytes.windows(3).any(|field| field == b"\x80\x01a"));
-    assert_eq!(decode_fairness_key(&bytes), Some("a"));
     assert_eq!(Life::delay(&bytes, 77), Ok(Life { since, ttl_ms: 0x1234 }));
     let (found, message) = decode(&bytes, Bytes::new(), 77).unwrap();
     assert_eq!((found, &message.content), (head, &content));

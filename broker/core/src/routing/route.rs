@@ -66,7 +66,6 @@ impl Topology {
     }
 
     /// The same, and for each queue whether all ways to it lead through a delayed exchange.
-    #[doc(hidden)]
     #[must_use]
     pub fn route_with_delays(
         &self,

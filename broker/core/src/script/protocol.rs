@@ -24,7 +24,6 @@ pub type Answer = Result<BTreeMap<String, String>, String>;
 
 /// What a script sees of a message, beside its payload. The fields are those of [`NewMessage`].
 #[derive(Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "NewMessage describes them")]
 pub struct Input {
     pub headers: Vec<(String, String)>,
     pub content_type: Option<String>,

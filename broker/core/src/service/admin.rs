@@ -49,7 +49,6 @@ impl Caller {
     }
 
     /// The same of the last day.
-    #[doc(hidden)]
     pub fn node_day(&self, after: Option<u64>) -> Result<HistoryResponse, Error> {
         self.check(Operation::ShowNode, None)?;
         Ok(HistoryResponse {
@@ -132,7 +131,6 @@ impl Caller {
     }
 
     /// The same without a copy. If it `is_brief`, the result has only the tenants that the patch names.
-    #[doc(hidden)]
     pub async fn patch_rates(
         &self,
         patch: Value,

@@ -79,7 +79,6 @@ pub(super) struct Lost {
 }
 
 /// Why AMQP has dropped messages, as their clients asked.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum Dropped {
     Unroutable,
@@ -96,7 +95,6 @@ impl Dropped {
 }
 
 impl Service {
-    #[doc(hidden)]
     pub fn note_dropped(&self, why: Dropped, messages: u64) {
         self.dropped[why as usize].fetch_add(messages, std::sync::atomic::Ordering::Relaxed);
     }
@@ -127,7 +125,6 @@ impl Service {
     }
 
     /// The delay until the time in a header, if the queue has throttles and leaves delays to its publishers. Otherwise 0.
-    #[doc(hidden)]
     #[must_use]
     pub fn throttled_delay_ms(&self, queue: &QueueName, message: &NewMessage, header: &str) -> u64 {
         let listed = self.broker.registry().find(queue);
@@ -155,7 +152,6 @@ impl Service {
 
 impl Caller {
     /// The id of its token.
-    #[doc(hidden)]
     pub fn token_number(&self) -> Option<u64> {
         self.actor().0
     }

@@ -33,7 +33,6 @@ pub struct Budget {
 #[derive(Debug, Default)]
 pub struct Hold(Option<Taken>, Option<Ticket>, Option<Arc<Reservation>>);
 
-#[doc(hidden)]
 impl From<Reservation> for Hold {
     fn from(memory: Reservation) -> Self {
         Self(None, None, Some(Arc::new(memory)))
@@ -62,7 +61,6 @@ impl Hold {
     }
 
     /// The same bytes. If they are a large body, they keep its memory too.
-    #[doc(hidden)]
     #[must_use]
     pub fn share_with(&self, bytes: bytes::Bytes) -> bytes::Bytes {
         if self.is_large() { guarded_bytes(bytes, self.2.clone()) } else { bytes }
@@ -85,7 +83,6 @@ impl Budget {
     }
 
     /// The same, within an account.
-    #[doc(hidden)]
     pub fn charged_to(account: &Arc<MemoryAccount>, bytes: Option<u64>, memory_limit: u64) -> Self {
         let bytes = bytes.unwrap_or((memory_limit / 10).clamp(PUBLISH_MIN, PUBLISH_MAX));
         let pool = |purpose, bytes: u64| {
@@ -111,12 +108,17 @@ impl Budget {
     ///
     /// # Errors
     /// There is none left for a publish.
-    pub async fn cover(&self, part: BudgetPart, hold: &mut Hold, bytes: u64) -> Result<(), Error> {
+    #[cfg(test)]
+    pub(crate) async fn cover(
+        &self,
+        part: BudgetPart,
+        hold: &mut Hold,
+        bytes: u64,
+    ) -> Result<(), Error> {
         self.cover_for(&None, part, hold, bytes).await
     }
 
     /// The same within a tenant's share.
-    #[doc(hidden)]
     pub async fn cover_for(
         &self,
         tenant: &Tenant,

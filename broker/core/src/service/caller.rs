@@ -112,13 +112,11 @@ impl Caller {
     }
 
     /// Whose share of the common bounds it uses.
-    #[doc(hidden)]
     pub fn sharer(&self) -> &crate::share::Tenant {
         &self.principal.sharer
     }
 
     /// Whose rate and quotas it uses. None without a token.
-    #[doc(hidden)]
     pub fn account_name(&self) -> Option<&str> {
         self.principal.account.as_deref()
     }

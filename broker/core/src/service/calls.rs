@@ -137,7 +137,7 @@ calls! {
     /// The last day or the last ten minutes of a queue, and when its history began.
     ShowQueues, Read, Queue: pub fn queue_history as queue_history_of(is_day: bool) -> (QueueHistory, u64);
     /// Counts a webhook against its rate. The leader does, so that the rate holds over all nodes.
-    Publish, Read, Queue: pub fn take_webhook_turn() -> ();
+    Publish, Read, Queue: pub(super) fn take_webhook_turn() -> ();
 
     /// Ready messages in the order of delivery, without leasing them.
     Consume, Read, Queue: pub fn peek(max: usize) -> Charged<Vec<StoredMessage>>;
@@ -152,7 +152,7 @@ calls! {
     /// Dead messages by error.
     ListDead, Read, Queue: pub fn dead_groups() -> Charged<DeadGroups>;
     /// The stack trace that this queue keeps of a message. [`Caller::trace`] also follows a dead letter to where it died.
-    Consume, Read, Queue: pub fn own_trace(seq: Seq) -> Trace => trace;
+    Consume, Read, Queue: pub(super) fn own_trace(seq: Seq) -> Trace => trace;
     /// Makes a delayed or retrying message ready.
     Manage, Write, Queue: pub fn run_now(seq: Seq) -> RunNow;
     /// What became of a message. Waits for it to finish, at most so long.
@@ -170,7 +170,7 @@ calls! {
     /// Deletes messages.
     ManageQueue, Write, Queue: pub fn purge(which: Purge) -> Purged;
     /// Stores records of a backup in a queue that [`Caller::restore`] has declared.
-    Administer, Write, Queue: pub fn restore_part(part: RestorePart) -> ();
+    Administer, Write, Queue: pub(super) fn restore_part(part: RestorePart) -> ();
 
     /// A part of [`Caller::settle`].
     Consume, Settle, Queue: pub(super) fn settle_at_once(request: Settle) -> Settlement => settle;
@@ -190,7 +190,7 @@ calls! {
     /// Publishes a schedule's message now, at the caller's cost. Also says whether a unique key has dropped it. It needs the right `publish` too.
     Manage, Write, Queue: pub fn run_schedule as run_schedule_once(schedule: QueueName) -> Option<(Seq, bool)>;
     /// A part of [`Caller::schedules`]: those of this queue, or of all queues of its shard.
-    ShowQueues, Read, Queue: pub fn list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;
+    ShowQueues, Read, Queue: pub(super) fn list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;
 
     /// Replaces or renews a session's throttles on a queue, and returns all throttles of that queue.
     Consume, Write, Queue: pub fn declare_throttles(declaration: Declaration) -> Vec<ActiveThrottle>;

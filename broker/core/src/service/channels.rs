@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// An open channel. Until it is dropped, its leases do not end in the queues that this node leads.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Holder {
     service: Arc<Service>,
@@ -54,33 +53,28 @@ fn has_user_id(envelope: &str) -> bool {
 }
 
 impl Caller {
-    #[doc(hidden)]
     #[must_use]
     pub fn over_amqp(self) -> Self {
         Self { is_amqp: true, ..self.without_suggestions().of_any_size() }
     }
 
     /// Its publishes replace messages that are deleted next, so they pass until a disk is at level reserve.
-    #[doc(hidden)]
     #[must_use]
     pub fn moving(&self) -> Self {
         Self { exemptions: Exemptions { level_hard: true, ..self.exemptions }, ..self.clone() }
     }
 
     /// Its publishes may exceed a queue's length limits by a margin, because the acks that make room wait for them.
-    #[doc(hidden)]
     #[must_use]
     pub fn exceeding(&self) -> Self {
         Self { exemptions: Exemptions { queue_length: true, ..self.exemptions }, ..self.clone() }
     }
 
-    #[doc(hidden)]
     pub const fn may_exceed(&self) -> bool {
         self.exemptions.queue_length
     }
 
     /// Whether its token proves this name. An administrator could make a token for any.
-    #[doc(hidden)]
     pub fn is_user(&self, name: &str) -> bool {
         let grant = self.grant();
         grant.has(Right::Admin)

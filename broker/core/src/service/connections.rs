@@ -33,7 +33,6 @@ pub struct Counted {
 
 impl Counted {
     /// Charges the memory of the protocols that the connection speaks.
-    #[doc(hidden)]
     pub fn speaks(&mut self, is_http: bool, has_tls: bool) {
         if let Some(memory) = &mut self.memory {
             memory.set(CONNECTION + HTTP * u64::from(is_http) + TLS * u64::from(has_tls));
@@ -66,7 +65,6 @@ impl Connections {
     }
 
     /// Whether there is no memory for another connection over HTTP.
-    #[doc(hidden)]
     pub fn lack_memory(&self) -> bool {
         self.memory.get().is_some_and(|account| !account.admits_connection(true))
     }

@@ -51,7 +51,6 @@ impl Caller {
     }
 
     /// The same, but it fails at a change of leader. A second try could pass the messages that the first one has leased.
-    #[doc(hidden)]
     pub fn receive_once<'a>(
         &'a self,
         queue: &'a QueueName,
@@ -125,7 +124,6 @@ impl Caller {
     }
 
     /// Undoes a consumer's deliveries, except those with these receipts.
-    #[doc(hidden)]
     pub async fn return_lost_deliveries(
         &self,
         queue: &QueueName,

@@ -42,7 +42,6 @@ impl WaitingJobs {
 impl Caller {
     /// Its publishes are those of a running job, so they pass level hard while the room for jobs lasts. They also pass
     /// `max_queue_depth` if the job's worker serves their queue, because only that worker can make room there.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_job(&self, serves_queue: bool) -> Self {
         let exemptions =
@@ -51,7 +50,6 @@ impl Caller {
     }
 
     /// The same, if this caller may consume from `queue` and the receipt's lease lasts.
-    #[doc(hidden)]
     pub async fn with_receipt(
         &self,
         queue: QueueName,
@@ -69,13 +67,11 @@ impl Caller {
     }
 
     /// Takes over where a copy of this caller has forwarded its last call.
-    #[doc(hidden)]
     pub fn set_forwarded_to(&self, node: Option<u32>) {
         self.leader.store(node.unwrap_or(0), Relaxed);
     }
 
     /// Lets `explain` name these jobs of `queue`, if `error` has refused their publish to `target` for lack of room.
-    #[doc(hidden)]
     pub fn note_waiting_jobs(
         &self,
         queue: &QueueName,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 pub type Port = (u16, Option<Arc<Certificate>>);
 
 /// What must hold, beside that the node is ready.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum HealthCheck<'a> {
     Ready,
@@ -45,12 +44,10 @@ fn is_indispensable(view: &ClusterView) -> bool {
 
 impl Service {
     /// Only the first call counts.
-    #[doc(hidden)]
     pub fn set_amqp_ports(&self, ports: Vec<Port>) {
         let _ = self.amqp_ports.set(ports);
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn amqp_ports(&self) -> &[Port] {
         self.amqp_ports.get().map(Vec::as_slice).unwrap_or_default()
@@ -59,7 +56,6 @@ impl Service {
 
 impl Caller {
     /// Why a check fails, if it does.
-    #[doc(hidden)]
     pub async fn health(&self, check: HealthCheck<'_>) -> Result<Option<String>, Error> {
         self.check(Operation::Identify, None)?;
         let (service, broker) = (&self.service, self.broker());

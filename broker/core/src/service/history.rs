@@ -32,7 +32,6 @@ pub(super) struct History(Mutex<(VecDeque<Sample>, VecDeque<Sample>)>);
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "History"))]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "one comment covers four columns")]
 pub struct HistoryResponse {
     /// The time between two points.
     pub step_ms: u64,

@@ -86,7 +86,6 @@ impl Caller {
     }
 
     /// The figures of all job names, or of those of one queue.
-    #[doc(hidden)]
     pub async fn jobs(&self, queue: Option<&str>, span: Span) -> Result<Jobs, Error> {
         let (from, queue) = (span.start(self.broker().time().wall_ms()), queue.map(str::to_owned));
         let asked = Question { from, queue, ..Question::default() };
@@ -96,7 +95,6 @@ impl Caller {
     }
 
     /// The history of a queue's job, or with None that of the names beyond the bound.
-    #[doc(hidden)]
     pub async fn job_history(
         &self,
         job: Option<(&str, &str)>,
@@ -115,7 +113,6 @@ impl Caller {
     }
 
     /// The workers of all queues, or of one.
-    #[doc(hidden)]
     pub async fn workers(&self, queue: Option<&str>) -> Result<Workers, Error> {
         let (from, queue) =
             (Span::Hour.start(self.broker().time().wall_ms()), queue.map(str::to_owned));

@@ -57,7 +57,6 @@ impl Lobby {
 
 impl Seat {
     /// [Leaves](Self::leave), unless the caller's tenant has its share of the connections. A proxy's counts for the last tenant on it.
-    #[doc(hidden)]
     pub fn leave_as(&self, caller: &Caller, is_publish: bool) -> Result<(), Error> {
         let tenant = caller.sharer();
         if tenant.is_none() && self.left.is_completed() {

@@ -74,7 +74,6 @@ impl Service {
     ///
     /// # Errors
     /// It had no majority for seconds.
-    #[doc(hidden)]
     pub async fn check_started(&self) -> Result<(), Error> {
         if let Some(cluster) = self.broker.cluster().filter(|_| !self.has_started()) {
             cluster.route(None, Cluster::deadline()).await?;
@@ -83,14 +82,12 @@ impl Service {
     }
 
     /// Whether [`Self::check_started`] passes at once.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.broker.knows_catalogue() || planted!("answers_before_catalogue")
     }
 
     /// Whether this is the admin token of this node's own settings, which no catalogue can change.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_admin_token(&self, token: &[u8]) -> bool {
         self.keyring.find(token).is_some_and(|principal| self.keyring.is_configured(&principal))
@@ -100,7 +97,6 @@ impl Service {
     ///
     /// # Errors
     /// It does not know the token, and had no majority for seconds.
-    #[doc(hidden)]
     pub async fn learn_token(&self, token: &[u8]) -> Result<(), Error> {
         if self.broker.cluster().is_some()
             && self.needs_tokens()

@@ -61,27 +61,22 @@ pub use crate::feed::Kind as EventKind;
 pub use crate::outcome::Outcome;
 pub use crate::rates::{Allowance, Budget as RateBudget, Tenant, Tenants};
 pub use admin::{NodeState, limits_tag};
-#[doc(hidden)]
 pub use amqp::Dropped;
 pub use amqp::{Amqp, AmqpConnection, AmqpConnections};
 pub use backup::Backup;
 pub use budget::{Budget, BudgetPart, Hold};
 pub use caller::Caller;
-#[doc(hidden)]
 pub use channels::Holder;
 pub use connections::{Connections, Counted};
 pub use error::{Error, ErrorKind, Refusal};
-#[doc(hidden)]
 pub use health::{HealthCheck, Port};
 pub use history::HistoryResponse;
-#[doc(hidden)]
 pub use large::{LargeMemory, Purpose, Reservation, Upload};
 pub use listen::{Listener, ListenerEnd};
 pub use lists::Selection;
 pub use lobby::Seat;
 pub use login::{Address, Credentials};
 pub use messages::{Charged, Purge, Redrive};
-#[doc(hidden)]
 pub use metrics::escaped as metric_label;
 pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
@@ -246,7 +241,6 @@ impl Service {
     }
 
     /// All that `/readyz` checks. A node that fails it may still serve every request.
-    #[doc(hidden)]
     pub fn check_readiness_probe(&self) -> Result<(), Error> {
         self.check_ready()?;
         match self.broker.cluster().and_then(|cluster| cluster.restarting()) {
@@ -257,8 +251,7 @@ impl Service {
 
     /// Fails while a shard of this node refuses workers because it cannot write. Unlike [`Service::check_ready`], that is no reason to close
     /// a connection: a purge may need it.
-    #[doc(hidden)]
-    pub fn check_space(&self) -> Result<(), Error> {
+    pub(crate) fn check_space(&self) -> Result<(), Error> {
         let stalled = self.broker.cluster().and_then(|cluster| cluster.own_stalled());
         // Health checks need no token, so this names no path.
         let (shard, why) = match (self.broker.blocked_shard(), stalled) {
@@ -271,14 +264,12 @@ impl Service {
     }
 
     /// The reserve of each data directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn reserves(&self) -> Vec<plimsoll::Reserve> {
         self.broker.nodes().iter().map(|node| node.reserve(0)).collect()
     }
 
     /// The last measurement of each data directory, with its age.
-    #[doc(hidden)]
     pub async fn disk_usage(
         &self,
     ) -> Vec<Option<(plimsoll::inspect::DiskUsage, std::time::Duration)>> {

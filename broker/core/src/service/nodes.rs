@@ -24,7 +24,6 @@ impl Service {
     }
 
     /// Whether all nodes have the feature. A single broker has every feature.
-    #[doc(hidden)]
     pub async fn has(&self, feature: Feature) -> bool {
         self.broker.has(feature).await
     }

@@ -35,7 +35,6 @@ impl Entry {
 
 impl Service {
     /// Notes a refusal, if the queue takes webhooks. Every token that sees the queue can read `why`.
-    #[doc(hidden)]
     pub fn note_refused_webhook(&self, queue: &QueueName, status: u16, why: &str) {
         let Some(hook) = self.broker.webhook(queue) else { return };
         let (key, last_at) = ((queue.clone(), status), self.broker.time().elapsed());

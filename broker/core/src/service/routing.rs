@@ -56,7 +56,6 @@ impl Service {
     }
 
     /// Charges an [account](Caller::account_name) for a message that the broker is about to publish. None without rates.
-    #[doc(hidden)]
     pub fn charge(&self, account: &Arc<str>, bytes: u64) -> Result<Option<Charge>, Error> {
         let who =
             || Some(self.keyring.tenancy.current(Who { account: Arc::clone(account), tier: None }));

@@ -7,7 +7,6 @@ use crate::name::QueueName;
 
 impl Caller {
     /// As [`Caller::cancel`], but a message in flight is marked, and never delivered again.
-    #[doc(hidden)]
     pub async fn cancel_running(&self, name: &QueueName, seq: Seq) -> Result<Cancelled, Error> {
         match self.cancel(name, seq).await {
             Err(error) if error.kind == ErrorKind::Fault(FaultKind::MessageInFlight) => {

@@ -112,7 +112,7 @@ mod tests {
     use crate::api::{Overflow, QueueSettings};
 
     fn mine() -> QueueSettings {
-        QueueSettings { max_attempts: 9, lease_ms: 500, ..QueueSettings::default() }.into()
+        QueueSettings { max_attempts: 9, lease_ms: 500, ..QueueSettings::default() }
     }
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
             max_messages: 5,
             ..QueueSettings::default()
         };
-        assert_eq!(new, wanted.into());
+        assert_eq!(new, wanted);
         assert_eq!(patched(&mine(), &json!({})).unwrap(), mine());
     }
 
@@ -151,7 +151,7 @@ mod tests {
     /// `max_attempts` stands for a setting that clients of the first release did not know.
     #[test]
     fn a_declaration_keeps_a_newer_setting_that_it_leaves_out() {
-        let asked = QueueSettings { lease_ms: 700, ..QueueSettings::default() }.into();
+        let asked = QueueSettings { lease_ms: 700, ..QueueSettings::default() };
         let kept = keeping(&asked, &mine(), &["max_attempts".to_owned()]).unwrap();
         assert_eq!((kept.max_attempts, kept.lease_ms), (9, 700));
         assert_eq!(keeping(&asked, &mine(), &[]).unwrap(), asked);

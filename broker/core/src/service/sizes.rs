@@ -7,7 +7,6 @@ use crate::share::MemoryAccount;
 use serde_json::json;
 use std::sync::Arc;
 
-#[doc(hidden)]
 impl Service {
     pub fn memory_account(&self) -> &Arc<MemoryAccount> {
         self.broker.memory_account()
@@ -34,7 +33,6 @@ impl Service {
     }
 }
 
-#[doc(hidden)]
 impl Caller {
     /// Its protocol has checked the sizes of its payloads.
     pub(super) const fn of_any_size(mut self) -> Self {

@@ -54,21 +54,18 @@ impl Unverified<'_> {
     }
 
     /// Whether the sender only tests the address, and wants an empty answer. It has proved nothing.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_probe(&self, headers: Headers<'_>, body: &[u8]) -> bool {
         is_probe(&self.hook, headers, body)
     }
 
     /// GitHub sends up to 25 MB, and does not try again.
-    #[doc(hidden)]
     #[must_use]
     pub fn payload_max(&self) -> usize {
         self.caller.broker().webhook_payload_max(self.queue)
     }
 
     /// Who asks for the memory of a large body, and as which party. A request that shows no signature gets none.
-    #[doc(hidden)]
     pub fn asker(&self, headers: Headers<'_>) -> Result<(&Caller, String), Error> {
         signing_headers(&self.hook, headers).map_err(Error::forbidden)?;
         Ok((&self.caller, network_of(self.caller.address).to_string()))

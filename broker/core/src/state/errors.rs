@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// How many texts a shard keeps, the latest ones, each of at most [`ERROR_MAX`](crate::event::ERROR_MAX) bytes: 4 MiB. The same
 /// said again at once counts once.
-pub const ERRORS_MAX: usize = 16_384;
+pub(crate) const ERRORS_MAX: usize = 16_384;
 
 const LOOKED_AT: usize = 16;
 
@@ -109,7 +109,7 @@ impl Shard {
 
     /// The same of any message.
     #[must_use]
-    pub fn error_of(&self, stands: &Stands) -> Option<&str> {
+    pub(crate) fn error_of(&self, stands: &Stands) -> Option<&str> {
         self.errors.get(stands.error)
     }
 

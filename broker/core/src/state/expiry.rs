@@ -26,7 +26,7 @@ impl Queue {
     /// When the first of those messages expires that are delivered next of their band or were delivered before, in the boot
     /// clock's milliseconds. [`UNKNOWN`] while the record of one must be read for that.
     #[must_use]
-    pub fn next_expiry(&self) -> u64 {
+    pub(crate) fn next_expiry(&self) -> u64 {
         let again = self.index.mortal.first().map_or(NEVER, |(at, _)| *at);
         self.heads().map(|(_, band)| band.expires()).fold(again, u64::min)
     }
@@ -45,7 +45,7 @@ impl Queue {
     /// At most `max` ready or delayed messages that have expired by `now_ms`, as far as is known, and of each band the first that was never
     /// delivered.
     #[must_use]
-    pub fn perhaps_expired(&self, now_ms: u64, max: usize) -> Vec<Place> {
+    pub(crate) fn perhaps_expired(&self, now_ms: u64, max: usize) -> Vec<Place> {
         let again = self.index.mortal.iter().take_while(|(at, _)| *at <= now_ms).take(max);
         let fresh = self.heads().filter(|(_, state)| state.expires() <= now_ms);
         let fresh = fresh.map(|(band, state)| Place { band, offset: state.cursor });
@@ -64,7 +64,7 @@ impl Queue {
 
     /// How a message leaves that is ready or delayed: by its last delivery, or none. `None` if it is neither, as one in flight.
     #[must_use]
-    pub fn leaving(&self, seq: Seq, place: Place, bytes: u32) -> Option<DeliveredItem> {
+    pub(crate) fn leaving(&self, seq: Seq, place: Place, bytes: u32) -> Option<DeliveredItem> {
         let item = |attempt, bytes| DeliveredItem { id: DeliveryId { seq, place, attempt }, bytes };
         match self.tracked.get(&place) {
             Some(tracked) => {

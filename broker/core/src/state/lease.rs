@@ -24,7 +24,7 @@ impl<F: Fn(Option<&ConsumerName>, u64, u64, bool) -> Option<u64>> Later for F {}
 impl Queue {
     /// When the next lease ends, in the boot clock's milliseconds.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.index.leases.first().map(|(until, _)| until)
     }
 
@@ -110,7 +110,7 @@ impl Queue {
     /// A delivery reached its receiver, or was extended: its lease runs until then. `u64::MAX` stands for a lease that does not run yet, for
     /// a delivery whose event takes longer to be durable than [`HANDOFF_MS`](super::HANDOFF_MS). In memory only; nothing
     /// happens to what is not leased.
-    pub fn begin_lease(&mut self, id: &DeliveryId, deadline_ms: u64) {
+    pub(crate) fn begin_lease(&mut self, id: &DeliveryId, deadline_ms: u64) {
         self.change_lease(id, |tracked| tracked.until_ms = deadline_ms);
     }
 
@@ -120,7 +120,7 @@ impl Queue {
     }
 
     /// A delivery reached its receiver: its lease begins, unless it was extended by a receipt that came before.
-    pub fn handed_over(&mut self, id: &DeliveryId, deadline_ms: u64) {
+    pub(crate) fn handed_over(&mut self, id: &DeliveryId, deadline_ms: u64) {
         self.change_lease(id, |tracked| {
             if tracked.until_ms == u64::MAX {
                 tracked.until_ms = deadline_ms;

@@ -44,30 +44,32 @@ mod withdraw;
 mod tests;
 
 use crate::event::Stamp;
-pub use errors::ERRORS_MAX;
+pub(crate) use errors::ERRORS_MAX;
 pub use expiry::{NEVER, UNKNOWN};
 pub use lease::Expired;
 pub(crate) use lease::Later;
 pub(crate) use pacing::{Changes, Phase};
 pub use plan::{Next, Ready};
-pub use queue::{BandState, Dead, Queue};
+pub(crate) use queue::BandState;
+pub use queue::{Dead, Queue};
 pub use relocated::{Kept, Unnamed};
 pub use replay::Replay;
 pub use retry::delay_ms;
 pub(crate) use search::{Part, PartEntry};
 pub use settle::{Batch, Standing, settled};
 pub(crate) use shard::HAS_PARTS;
-pub use shard::{FINISHED_MAX, QueueMut, Shard};
+pub use shard::{QueueMut, Shard};
 pub(crate) use size::growth;
 pub(crate) use snapshot::Detail;
 pub use transfer::Transfer;
 pub(crate) use unfinished::{Known, Unfinished, plan_restore};
 pub use unordered::Waiting;
-pub use withdraw::{Departure, Stands, Stays};
+pub use withdraw::Stands;
+pub(crate) use withdraw::{Departure, Stays};
 
 /// How long after its event a delivery may be handed off, in milliseconds: where the handoff is not known, a lease runs so
 /// much longer, so that no message is delivered again while its receiver still holds it.
-pub const HANDOFF_MS: u64 = 5_000;
+pub(crate) const HANDOFF_MS: u64 = 5_000;
 
 /// Now, in the clock that deadlines are kept in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -110,7 +110,7 @@ impl Queue {
     /// As [`Self::plan`], with ranges that hold nothing else, so that there are several of a band where some have left; and of each band at
     /// least `most` fresh ones, if there are as many, for those who leave some of them out.
     #[must_use]
-    pub fn plan_exact(&self, max: usize, most: usize) -> Vec<Next> {
+    pub(crate) fn plan_exact(&self, max: usize, most: usize) -> Vec<Next> {
         let mut exact = Vec::new();
         for next in self.plan(max) {
             let Next::Fresh { band, from, to } = next else {
@@ -169,7 +169,7 @@ impl Queue {
     }
 
     /// The last deliveries of what is ready for another one in a band, the oldest message first.
-    pub fn redeliveries(&self, band: Band) -> impl Iterator<Item = DeliveredItem> {
+    pub(crate) fn redeliveries(&self, band: Band) -> impl Iterator<Item = DeliveredItem> {
         self.index.redeliveries.range(places(band)).filter_map(|place| {
             let bytes = self.tracked.get(place)?.bytes;
             Some(DeliveredItem { id: self.last_delivery(*place)?, bytes })
@@ -180,7 +180,7 @@ impl Queue {
     /// ended is known to memory only, and after a restart runs again: so what is ready for that is given back first, or it
     /// would outlive the purge.
     #[must_use]
-    pub fn plan_purge(&self, queue: QueueId, dead: bool) -> Vec<Event> {
+    pub(crate) fn plan_purge(&self, queue: QueueId, dead: bool) -> Vec<Event> {
         let late = self.index.redeliveries.iter();
         let late = late.filter(|place| {
             self.tracked.get(place).is_some_and(|tracked| tracked.state == State::Late)

@@ -19,7 +19,7 @@ use std::ops::Bound;
 
 /// The range of one band's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BandState {
+pub(crate) struct BandState {
     pub(super) cursor: Offset,
     pub(super) end: Offset,
     pub(super) total: u64,
@@ -37,37 +37,31 @@ pub struct BandState {
 impl BandState {
     /// The first message that was never delivered, or the end.
     #[must_use]
-    pub const fn cursor(&self) -> Offset {
+    pub(crate) const fn cursor(&self) -> Offset {
         self.cursor
     }
 
     /// The end of what is durably published; 0 until the log says it.
     #[must_use]
-    pub const fn end(&self) -> Offset {
+    pub(crate) const fn end(&self) -> Offset {
         self.end
     }
 
     /// Bytes of all messages that were ever published to it, up to the end.
     #[must_use]
-    pub const fn total(&self) -> u64 {
+    pub(crate) const fn total(&self) -> u64 {
         self.total
-    }
-
-    /// Bytes of all messages before the cursor, without those that were skipped as unreadable.
-    #[must_use]
-    pub const fn consumed(&self) -> u64 {
-        self.consumed
     }
 
     /// How many were never delivered; a record that cannot be read counts until it is passed.
     #[must_use]
-    pub const fn fresh(&self) -> u64 {
+    pub(crate) const fn fresh(&self) -> u64 {
         self.end.0.saturating_sub(self.cursor.0).saturating_sub(self.taken)
     }
 
     /// Their bytes.
     #[must_use]
-    pub const fn fresh_bytes(&self) -> u64 {
+    pub(crate) const fn fresh_bytes(&self) -> u64 {
         // Where nothing is left, nothing is: what was skipped does not stay behind.
         if self.fresh() == 0 { 0 } else { self.total.saturating_sub(self.consumed) }
     }
@@ -160,7 +154,7 @@ impl Queue {
 
     /// Delivery is stopped.
     #[must_use]
-    pub const fn paused(&self) -> bool {
+    pub(crate) const fn paused(&self) -> bool {
         self.paused
     }
 
@@ -171,13 +165,13 @@ impl Queue {
     }
 
     /// The bands in use, the high ones first.
-    pub fn bands(&self) -> impl Iterator<Item = (Band, &BandState)> {
+    pub(crate) fn bands(&self) -> impl Iterator<Item = (Band, &BandState)> {
         self.bands.iter().rev().map(|(band, state)| (*band, state))
     }
 
     /// A band, if it is in use.
     #[must_use]
-    pub fn band(&self, band: Band) -> Option<&BandState> {
+    pub(crate) fn band(&self, band: Band) -> Option<&BandState> {
         self.bands.get(&band)
     }
 
@@ -187,7 +181,7 @@ impl Queue {
 
     /// Where a reader of a band begins: the first message that was never delivered.
     #[must_use]
-    pub fn cursor(&self, band: Band) -> Offset {
+    pub(crate) fn cursor(&self, band: Band) -> Offset {
         self.band(band).map_or(Offset::ZERO, BandState::cursor)
     }
 
@@ -233,7 +227,7 @@ impl Queue {
 
     /// Bytes of those in flight or delayed.
     #[must_use]
-    pub fn held_bytes(&self) -> u64 {
+    pub(crate) fn held_bytes(&self) -> u64 {
         self.index.held_bytes.saturating_add(self.waiting_bytes())
     }
 
@@ -243,13 +237,13 @@ impl Queue {
 
     /// Bytes of the dead ones.
     #[must_use]
-    pub const fn dead_bytes(&self) -> u64 {
+    pub(crate) const fn dead_bytes(&self) -> u64 {
         self.index.dead_bytes.saturating_add(self.pages.bytes)
     }
 
     /// How many a consumer has in flight: one of this name, or those without a name together.
     #[must_use]
-    pub fn in_flight_of(&self, consumer: Option<&ConsumerName>) -> u64 {
+    pub(crate) fn in_flight_of(&self, consumer: Option<&ConsumerName>) -> u64 {
         self.index.held_by(consumer)
     }
 
@@ -339,7 +333,8 @@ impl Queue {
 
     /// Sets the bytes before a band's cursor, where a load has read them from the record there. Messages that were skipped
     /// as unreadable are missing in what the events say.
-    pub fn correct(&mut self, band: Band, consumed: u64) {
+    #[cfg(test)]
+    pub(crate) fn correct(&mut self, band: Band, consumed: u64) {
         self.band_mut(band).consumed = consumed;
     }
 

@@ -12,7 +12,7 @@ impl Queue {
     /// The events that make these dead messages ready again, or all of them, and how many they are: up to the first that has no
     /// room by its size. What is not dead is left out, and so is what is on its way to another queue.
     #[must_use]
-    pub fn plan_redrive(
+    pub(crate) fn plan_redrive(
         &self,
         queue: QueueId,
         ids: Option<&BTreeSet<Seq>>,
@@ -63,7 +63,7 @@ impl Queue {
     /// The events that let dead messages go until there are as many as the queue may have, those first that died first; and how
     /// many go. It stops where a closed page has an earlier death.
     #[must_use]
-    pub fn plan_trim(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
+    pub(crate) fn plan_trim(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
         let over = usize::try_from(self.surplus_dead()).unwrap_or(usize::MAX);
         if over == 0 {
             return (Vec::new(), 0);

@@ -66,12 +66,12 @@ pub struct Kept {
 impl Queue {
     /// Where in the side log a message is, if it was moved.
     #[must_use]
-    pub fn relocated_at(&self, place: Place) -> Option<Offset> {
+    pub(crate) fn relocated_at(&self, place: Place) -> Option<Offset> {
         self.relocated.places.get(&place).copied()
     }
 
     /// Messages below a band's cursor that still stand in its log, the oldest first.
-    pub fn kept(&self, band: Band) -> impl Iterator<Item = Kept> {
+    pub(crate) fn kept(&self, band: Band) -> impl Iterator<Item = Kept> {
         let tracked = self.tracked.range(super::queue::places(band));
         let stay = tracked.filter(|(place, _)| !self.relocated.places.contains_key(place));
         stay.map(|(place, tracked)| {
@@ -81,7 +81,7 @@ impl Queue {
     }
 
     /// Messages that stand in the side log, the first there first.
-    pub fn kept_relocated(&self) -> impl Iterator<Item = Kept> {
+    pub(crate) fn kept_relocated(&self) -> impl Iterator<Item = Kept> {
         self.relocated.order.iter().filter_map(|(at, place)| {
             let tracked = self.tracked.get(place)?;
             let id = DeliveryId { seq: tracked.seq, place: *place, attempt: tracked.attempts };
@@ -106,7 +106,7 @@ impl Queue {
     /// What was read a little before its turn has an entry in memory only. It gets one by an event, too: a start would look for
     /// it in a file that is gone.
     #[must_use]
-    pub fn plan_relocation(
+    pub(crate) fn plan_relocation(
         &self,
         queue: QueueId,
         at: Stamp,
@@ -143,7 +143,7 @@ impl Queue {
 
     /// The copies of messages that no event names and that stood in a band before `head`, where its log begins: they are in the
     /// side log only. Each is told once, and those behind it are forgotten.
-    pub fn take_unnamed(&mut self, band: Band, head: Offset) -> Vec<Unnamed> {
+    pub(crate) fn take_unnamed(&mut self, band: Band, head: Offset) -> Vec<Unnamed> {
         let all = self.relocated.unnamed.extract_if(super::queue::places(band), |_, _| true);
         let all: Vec<_> = all.map(|(_, one)| one).filter(|one| one.place.offset < head).collect();
         let stays =
@@ -152,7 +152,7 @@ impl Queue {
     }
 
     /// A message is in the side log only, where its copy was read.
-    pub fn restore_relocated(&mut self, one: Unnamed, bytes: u32) {
+    pub(crate) fn restore_relocated(&mut self, one: Unnamed, bytes: u32) {
         let Unnamed { seq, place, at } = one;
         let item = DeliveredItem { id: DeliveryId { seq, place, attempt: 0 }, bytes };
         if self.take_fresh(&item) {

@@ -20,7 +20,7 @@ pub fn delay_ms(settings: &QueueSettings, attempt: u32, chance: u64) -> u32 {
 impl Queue {
     /// When the next delayed message is ready, in the boot clock's milliseconds.
     #[must_use]
-    pub fn next_due(&self) -> Option<u64> {
+    pub(crate) fn next_due(&self) -> Option<u64> {
         let retry = self.index.delayed.first().map(|(due, _)| *due);
         retry.into_iter().chain(self.next_waiting()).min()
     }
@@ -32,7 +32,7 @@ impl Queue {
 
     /// When the next lease or delay ends.
     #[must_use]
-    pub fn next_change(&self) -> Option<u64> {
+    pub(crate) fn next_change(&self) -> Option<u64> {
         self.next_deadline().into_iter().chain(self.next_due()).min()
     }
 

@@ -118,7 +118,7 @@ impl Queue {
     /// How a verb ends a delivery that it may end: given back after the last attempt, a message is dead. `None` if it ends
     /// nothing.
     #[must_use]
-    pub fn end_of(&self, id: &DeliveryId, verb: Verb) -> Option<End> {
+    pub(crate) fn end_of(&self, id: &DeliveryId, verb: Verb) -> Option<End> {
         match verb {
             Verb::Ack => Some(End::Acked),
             Verb::Nack | Verb::NackAfter(_) if self.settings.is_exhausted(self.counted(id)) => {
@@ -132,7 +132,7 @@ impl Queue {
 
     /// Answers all of a request as if one after the other: a delivery that is named twice is settled once. Nothing changes.
     #[must_use]
-    pub fn settle_all(&self, verb: Verb, ids: &[DeliveryId]) -> Batch {
+    pub(crate) fn settle_all(&self, verb: Verb, ids: &[DeliveryId]) -> Batch {
         let mut batch = Batch::default();
         let mut seen = BTreeSet::new();
         for id in ids {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
 
 /// How many finished messages a shard remembers, so that receipts of them are answered by what became of them.
-pub const FINISHED_MAX: usize = 16_384;
+pub(crate) const FINISHED_MAX: usize = 16_384;
 
 /// The kind of an entry, and of a snapshot's item, that makes earlier versions refuse a queue. They would skip its large messages.
 pub(crate) const HAS_PARTS: u64 = 0x20;
@@ -148,7 +148,7 @@ impl Shard {
     }
 
     /// A later version has written something of this queue that is not known here.
-    pub fn note_newer(&mut self, id: QueueId) {
+    pub(crate) fn note_newer(&mut self, id: QueueId) {
         if self.queues.contains_key(&id) {
             self.newer.insert(id);
         }
@@ -156,13 +156,13 @@ impl Shard {
 
     /// Whether that is so of a queue.
     #[must_use]
-    pub fn is_newer(&self, id: QueueId) -> bool {
+    pub(crate) fn is_newer(&self, id: QueueId) -> bool {
         self.newer.contains(&id)
     }
 
     /// Whether that is so of any. No snapshot can stand for the shard's events then, and what only they name must stay.
     #[must_use]
-    pub fn has_newer(&self) -> bool {
+    pub(crate) fn has_newer(&self) -> bool {
         !self.newer.is_empty()
     }
 
@@ -196,18 +196,18 @@ impl Shard {
 
     /// How many messages of all queues are in flight.
     #[must_use]
-    pub const fn in_flight(&self) -> u64 {
+    pub(crate) const fn in_flight(&self) -> u64 {
         self.sums.in_flight
     }
 
     /// When the next lease, delay or life of all queues ends, in the boot clock's milliseconds, and whose.
     #[must_use]
-    pub fn next_change(&self) -> Option<(u64, QueueId)> {
+    pub(crate) fn next_change(&self) -> Option<(u64, QueueId)> {
         self.sums.deadlines.first().copied()
     }
 
     /// The queues in which a lease, a delay or a life may have ended by `now_ms`.
-    pub fn due(&self, now_ms: u64) -> impl Iterator<Item = QueueId> {
+    pub(crate) fn due(&self, now_ms: u64) -> impl Iterator<Item = QueueId> {
         self.sums.deadlines.iter().take_while(move |(at, _)| *at <= now_ms).map(|(_, id)| *id)
     }
 

@@ -84,7 +84,6 @@ impl Queue {
 
 impl Shard {
     /// About the bytes of a snapshot and of one record for each unfinished message.
-    #[doc(hidden)]
     #[must_use]
     pub fn needed_bytes(&self) -> u64 {
         let records = self.queues.values().map(|queue| {

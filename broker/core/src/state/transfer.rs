@@ -22,12 +22,12 @@ pub struct Transfer {
 impl Queue {
     /// What is on its way to another queue.
     #[must_use]
-    pub const fn transfer(&self) -> Option<&Transfer> {
+    pub(crate) const fn transfer(&self) -> Option<&Transfer> {
         self.transfer.as_ref()
     }
 
     /// Dead messages that can be moved, by number. One that cannot be read stays where it is.
-    pub fn movable(&self) -> impl Iterator<Item = (DeliveryId, Dead)> {
+    pub(crate) fn movable(&self) -> impl Iterator<Item = (DeliveryId, Dead)> {
         let dead = self.dead(None).filter(|dead| {
             dead.reason != DeadReason::Unreadable && !self.stays_for_members(dead.seq)
         });
@@ -36,7 +36,7 @@ impl Queue {
 
     /// These are still dead here. What was redriven or purged since it was read must not arrive in another queue too.
     #[must_use]
-    pub fn can_move(&self, items: &[DeliveryId]) -> bool {
+    pub(crate) fn can_move(&self, items: &[DeliveryId]) -> bool {
         let is_dead = |tracked: &Tracked| matches!(tracked.state, State::Dead(_));
         items.iter().all(|id| self.entry(id).is_some_and(is_dead))
     }

@@ -102,7 +102,7 @@ impl Unordered {
 impl Queue {
     /// A message was delivered, or left, at least once: nothing is known of it but by its entry, if it has one.
     #[must_use]
-    pub fn was_taken(&self, place: Place) -> bool {
+    pub(crate) fn was_taken(&self, place: Place) -> bool {
         place.offset < self.cursor(place.band)
             || self
                 .unordered
@@ -171,7 +171,7 @@ impl Queue {
 
     /// What a band's log holds from its cursor on, in order. What is missing there up to the end cannot be read, and is passed
     /// over.
-    pub fn restore_waiting(&mut self, band: Band, mut found: Vec<Waiting>) {
+    pub(crate) fn restore_waiting(&mut self, band: Band, mut found: Vec<Waiting>) {
         let (mut next, end) =
             self.band(band).map_or_else(Default::default, |of| (of.cursor, of.end));
         // A publish through the shard's log may have been confirmed since the log was read.
@@ -308,7 +308,7 @@ impl Queue {
 
     /// How many never delivered messages of a band are ready.
     #[must_use]
-    pub fn fresh_ready(&self, band: Band) -> u64 {
+    pub(crate) fn fresh_ready(&self, band: Band) -> u64 {
         let fresh = self.band(band).map_or(0, BandState::fresh);
         match band.turn() {
             Turn::Arrival | Turn::Key => fresh,
@@ -334,7 +334,7 @@ impl Queue {
     }
 
     /// At most `max` messages that are due and have no entry yet, those first that became so first.
-    pub fn due(&self, band: Band, max: usize) -> Vec<Place> {
+    pub(crate) fn due(&self, band: Band, max: usize) -> Vec<Place> {
         self.all_due(band).take(max).collect()
     }
 
@@ -347,7 +347,7 @@ impl Queue {
 
     /// A message's turn has come, and its record was read: it is ready from now on, until it expires. `false` if it was taken
     /// meanwhile. In memory only: after a restart its turn comes again.
-    pub fn promote(&mut self, seq: Seq, place: Place, bytes: u32, expires_ms: u64) -> bool {
+    pub(crate) fn promote(&mut self, seq: Seq, place: Place, bytes: u32, expires_ms: u64) -> bool {
         let id = DeliveryId { seq, place, attempt: 0 };
         if !self.take_fresh(&DeliveredItem { id, bytes }) {
             return false;
@@ -381,7 +381,7 @@ impl Queue {
 
     /// At most `max` of the oldest messages of a band that are ready and have no entry, whosoever turn it is.
     #[must_use]
-    pub fn oldest_ready(&self, band: Band, max: usize) -> Vec<Place> {
+    pub(crate) fn oldest_ready(&self, band: Band, max: usize) -> Vec<Place> {
         if band.turn() != Turn::Due {
             let oldest = self.untaken(band).take(max);
             return oldest.map(|offset| Place { band, offset }).collect();
@@ -399,7 +399,7 @@ impl Queue {
     }
 
     /// Messages of a band that were never taken, from its cursor on.
-    pub fn untaken(&self, band: Band) -> impl Iterator<Item = Offset> {
+    pub(crate) fn untaken(&self, band: Band) -> impl Iterator<Item = Offset> {
         let range = self.band(band).map_or_else(Default::default, |of| of.cursor..of.end);
         let all = range.start.0..range.end.0;
         let unordered = self.unordered.get(&band);

@@ -34,7 +34,7 @@ impl Stands {
 
 /// Why a message cannot leave now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stays {
+pub(crate) enum Stays {
     /// It is not there.
     Gone,
     /// It is in flight.
@@ -45,25 +45,25 @@ pub enum Stays {
 
 /// How a message could move to another queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Departure {
+pub(crate) struct Departure {
     /// It must come back from its consumer first.
-    pub is_in_flight: bool,
+    pub(crate) is_in_flight: bool,
     /// It is dead here.
-    pub is_dead: bool,
+    pub(crate) is_dead: bool,
     /// It goes when its time to live is over.
-    pub expires: bool,
+    pub(crate) expires: bool,
 }
 
 impl Departure {
     /// Of one that was never delivered.
-    pub const FRESH: Self = Self { is_in_flight: false, is_dead: false, expires: true };
+    pub(crate) const FRESH: Self = Self { is_in_flight: false, is_dead: false, expires: true };
 }
 
 impl Queue {
     /// How a message could move to another queue; `None` if it never can, as one that cannot be read, or is just moving. Without
     /// a number it was never delivered.
     #[must_use]
-    pub fn departure(&self, seq: Option<Seq>, place: Place) -> Option<Departure> {
+    pub(crate) fn departure(&self, seq: Option<Seq>, place: Place) -> Option<Departure> {
         let Some(seq) = seq else { return Some(Departure::FRESH) };
         let tracked = self.tracked.get(&place)?;
         let is_in_flight = match self.withdrawable(seq, place, tracked.bytes) {
@@ -103,7 +103,7 @@ impl Queue {
 
     /// Where a message stands; `None` if it is finished.
     #[must_use]
-    pub fn stands(&self, seq: Seq, place: Place, frame: &Frame) -> Option<Stands> {
+    pub(crate) fn stands(&self, seq: Seq, place: Place, frame: &Frame) -> Option<Stands> {
         let by_wall = |at_ms: u64| frame.wall_ms.saturating_add(at_ms.saturating_sub(frame.now_ms));
         let Some(tracked) = self.tracked.get(&place) else {
             let state = match self.waits_until(place) {
@@ -138,7 +138,12 @@ impl Queue {
     ///
     /// # Errors
     /// Why it cannot.
-    pub fn withdrawable(&self, seq: Seq, place: Place, bytes: u32) -> Result<DeliveredItem, Stays> {
+    pub(crate) fn withdrawable(
+        &self,
+        seq: Seq,
+        place: Place,
+        bytes: u32,
+    ) -> Result<DeliveredItem, Stays> {
         if let Some(item) = self.leaving(seq, place, bytes) {
             return Ok(item);
         }
@@ -164,12 +169,7 @@ impl Queue {
     }
 
     /// The events that delete all dead messages but those on their way to another queue, and how many these are.
-    #[must_use]
-    pub fn plan_purge_dead(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
-        self.plan_purge_dead_among(queue, None, Cause::Purged, at_ms)
-    }
-
-    /// The same of those with these numbers, which are sorted, if any are given.
+    /// With `ids`, which are sorted, only those.
     pub(crate) fn plan_purge_dead_among(
         &self,
         queue: QueueId,
@@ -197,7 +197,11 @@ impl Queue {
     /// At most `max` messages behind a place that may be dead letters of another queue, by bands and in the order of their logs;
     /// with their numbers where these are known. One that waits for its time since its publish is none.
     #[must_use]
-    pub fn perhaps_letters(&self, after: Option<Place>, max: usize) -> Vec<(Place, Option<Seq>)> {
+    pub(crate) fn perhaps_letters(
+        &self,
+        after: Option<Place>,
+        max: usize,
+    ) -> Vec<(Place, Option<Seq>)> {
         let mut found = Vec::new();
         for band in self.bands.keys().filter(|band| after.is_none_or(|after| **band >= after.band))
         {

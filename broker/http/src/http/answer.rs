@@ -32,7 +32,7 @@ pub(super) trait PendingHandoff: Send {
     }
 }
 
-impl PendingHandoff for crate::broker::Handoff {
+impl PendingHandoff for plimsoll_broker_core::broker::Handoff {
     fn done(&mut self) {
         Self::done(self);
     }

@@ -277,7 +277,7 @@ impl Entry {
             return Box::pin(handlers::webhook::take((front, peer, link), queue, parts, body))
                 .await;
         }
-        let caller = &front.login(link, parts).await?;
+        let caller = &front.login_at(link, parts, asked.as_ref()).await?;
         let operation = route.endpoint.operation;
         link.seat.leave_as(caller, operation == Operation::Publish)?;
         // Before a body is read.

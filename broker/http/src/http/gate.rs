@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, COOKIE, ORIGIN};
 use http::request::Parts;
+use http::uri::Authority;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -20,11 +21,11 @@ pub(super) const OF_PROXY: [&str; 5] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
 /// Whether a request comes from this machine. A proxy connects from here too, but adds a header or passes on the name that was called.
-fn is_local(link: &Link, parts: &Parts) -> bool {
+fn is_local(link: &Link, parts: &Parts, asked: Option<&Authority>) -> bool {
     link.listen.is_loopback()
-        && !OF_PROXY.iter().any(|name| parts.headers.contains_key(*name))
-        && host::asked(parts)
-            .is_ok_and(|asked| asked.is_none_or(|name| host::is_loopback(name.host())))
+        // A request has few headers: to compare their names is quicker than to hash these.
+        && !parts.headers.keys().any(|name| OF_PROXY.contains(&name.as_str()))
+        && asked.is_none_or(|name| host::is_loopback(name.host()))
 }
 
 /// The token of a request. Other schemes are a proxy's business.
@@ -70,7 +71,17 @@ impl Front {
 
     /// Who asks.
     pub(super) async fn login(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
-        let address = self.address(link, parts);
+        self.login_at(link, parts, host::asked(parts)?.as_ref()).await
+    }
+
+    /// The same, if the request's host is known already.
+    pub(super) async fn login_at(
+        &self,
+        link: &Link,
+        parts: &Parts,
+        asked: Option<&Authority>,
+    ) -> Result<Caller, Problem> {
+        let address = self.address(link, parts, asked);
         let caller = if address.is_loopback {
             self.service.login(Credentials::None, address)
         } else if let Some(token) = bearer(parts) {
@@ -96,7 +107,7 @@ impl Front {
             Some(pair.split_off(pair.iter().position(|byte| *byte == b':')? + 1))
         };
         let Some(token) = password() else { return self.login(link, parts).await };
-        let address = self.address(link, parts);
+        let address = self.address(link, parts, host::asked(parts)?.as_ref());
         self.service.learn_token(&token).await?;
         Ok(self.service.login(Credentials::Token(&token), address)?)
     }
@@ -125,9 +136,9 @@ impl Front {
         Ok(sessions)
     }
 
-    fn address(&self, link: &Link, parts: &Parts) -> Address {
+    fn address(&self, link: &Link, parts: &Parts, asked: Option<&Authority>) -> Address {
         // Once there are tokens it makes no difference, and every request passes here.
-        let is_loopback = !self.service.needs_tokens() && is_local(link, parts);
+        let is_loopback = !self.service.needs_tokens() && is_local(link, parts, asked);
         Address { client: self.client(link, parts), is_loopback }
     }
 

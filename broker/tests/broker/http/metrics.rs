@@ -22,7 +22,6 @@ async fn metrics_tell_of_disks_queues_and_requests() {
     for line in [
         "plimsoll_queue_ready{queue=\"a\\\"b\"} 1",
         "plimsoll_messages_published_total 1",
-        "plimsoll_published_total 1",
         "plimsoll_publishes_refused_total{reason=\"queue_full\"} 0",
         "plimsoll_queues_left_out 0",
         "plimsoll_memory_level 0",

@@ -52,7 +52,7 @@ async fn consume(
             seq: one.message.seq.0,
         }));
         let _ = match chance.u64(..10) {
-            0 => common::settle(&broker, &of, Verb::Nack, receipts(&got.messages), None).await,
+            0 => common::settle(broker, &of, Verb::Nack, receipts(&got.messages), None).await,
             1 => broker
                 .settle(
                     &of,
@@ -60,7 +60,7 @@ async fn consume(
                 )
                 .await
                 .map(|settlement| settlement.results),
-            _ => common::settle(&broker, &of, Verb::Ack, receipts(&got.messages), None).await,
+            _ => common::settle(broker, &of, Verb::Ack, receipts(&got.messages), None).await,
         };
     }
 }

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn settle(broker: &Broker, queue: &QueueName, verb: Verb, receipt: &str) -> Settled {
-    common::settle(&broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
+    common::settle(broker, queue, verb, vec![receipt.to_owned()], None).await.unwrap()[0]
 }
 
 /// Without the delay, or with one that is lost at a restart, a message that fails is tried as fast as consumers can ask.

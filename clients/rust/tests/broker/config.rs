@@ -46,7 +46,7 @@ fn the_client_has_each_setting_of_the_openapi_document() {
     ] {
         assert_eq!(names(ours), names(&document["components"]["schemas"][schema]["properties"]));
     }
-    let defaults = plimsoll_broker_core::api::QueueConfig::default().all_fields();
+    let defaults = plimsoll_broker_core::api::QueueSettings::default().all_fields();
     assert_eq!(json!(QueueSettings::default()), Value::Object(defaults));
 }
 

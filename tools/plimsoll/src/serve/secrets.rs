@@ -100,7 +100,7 @@ impl Secrets {
     pub(super) fn read(settings: &mut BrokerSettings) -> Result<Self, Failure> {
         let (mut certificates, mut reader) = (Vec::new(), Reader::default());
         for (at, (listen, files)) in
-            settings.access.listen.iter_mut().zip(&settings.tls).enumerate()
+            settings.http.addresses.iter_mut().zip(&settings.tls).enumerate()
         {
             let Some(files) = files else { continue };
             let new = reader

@@ -344,7 +344,6 @@ pub(super) async fn serve(cluster: Arc<Cluster>, call: Packet, responder: Respon
 }
 
 /// Reads any bytes as another node's frames, question and answer, for fuzzing.
-#[doc(hidden)]
 pub fn parse_question(bytes: &[u8]) {
     super::lending::parse(bytes);
     rpc::parse_frames(bytes).into_iter().for_each(|packet| drop(Question::from_packet(packet)));

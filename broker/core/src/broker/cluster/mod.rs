@@ -240,6 +240,7 @@ impl Inner {
     }
 }
 
+#[doc(hidden)]
 impl Broker {
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.inner.cluster.as_ref()
@@ -273,7 +274,6 @@ impl Broker {
     }
 
     /// Makes a node fail `/readyz`. Says whether it serves requests that other nodes could take.
-    #[doc(hidden)]
     #[must_use]
     pub fn announce_stop(&self) -> bool {
         self.cluster().is_some_and(|cluster| {

@@ -44,9 +44,8 @@ mod tests {
             let dead_letter_queue = letters.map(str::to_owned);
             let settings = QueueSettings { dead_letter_queue, ..QueueSettings::default() };
             let shard = shard_for(&catalogue, &name, &settings, &[(1, 0), (2, 1), (3, 0)]);
-            let (_, record) = catalogue
-                .plan_declare_in(|of| of == shard, &name, &settings.into(), None, 0)
-                .unwrap();
+            let (_, record) =
+                catalogue.plan_declare_in(|of| of == shard, &name, &settings, None, 0).unwrap();
             catalogue.apply(&record.unwrap()).unwrap();
             catalogue.shard(catalogue.get(&name).unwrap().id)
         };

@@ -437,9 +437,9 @@ impl Heard {
     }
 }
 
+#[doc(hidden)]
 impl Broker {
     /// Whether it knows all tokens, queues and settings that its cluster had when it started. A single broker always does.
-    #[doc(hidden)]
     #[must_use]
     pub fn knows_catalogue(&self) -> bool {
         self.cluster().is_none_or(|cluster| cluster.routes.borrow().was_current)

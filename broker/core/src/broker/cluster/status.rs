@@ -37,11 +37,9 @@ pub struct ClusterView {
     /// All shards.
     pub shards: Vec<ShardStatus>,
     /// A sentence for each slow node, and for each zone whose loss would stop a shard or the meta group.
-    #[doc(hidden)]
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The highest number that a node has had, even if it has left.
-    #[doc(hidden)]
     pub last_node: Option<u32>,
 }
 
@@ -78,7 +76,6 @@ pub struct NodeStatus {
     /// The worst level of its disk and memory. Null if it has been unreachable for 3 s.
     pub level: Option<Cow<'static, str>>,
     /// `writes` or `responses`, if these take much longer than on other nodes. It then leads only what no other node can.
-    #[doc(hidden)]
     pub slow: Option<Cow<'static, str>>,
 }
 
@@ -100,7 +97,6 @@ pub struct ShardStatus {
     /// Its replicas.
     pub copies: Vec<CopyStatus>,
     /// Why it serves no workers although it has a leader.
-    #[doc(hidden)]
     pub trouble: Option<String>,
 }
 
@@ -114,7 +110,6 @@ pub struct CopyStatus {
     /// Whether it counts towards a majority. A new replica does once it has caught up.
     pub voter: bool,
     /// It is deleted when the shard's move ends.
-    #[doc(hidden)]
     #[serde(default)]
     pub outgoing: bool,
     /// Whether its level limits the shard's publishes. It changes after 30 s with trouble, or 30 s without.

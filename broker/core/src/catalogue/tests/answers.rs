@@ -183,7 +183,7 @@ fn new_queues_are_spread_over_the_shards_in_use() {
     let mut declare = |shards| {
         let name = name(&format!("q{}", written.log.len()));
         let planned =
-            written.catalogue.plan_declare_among(shards, &name, &settings(1_000).into(), None, 0);
+            written.catalogue.plan_declare_among(shards, &name, &settings(1_000), None, 0);
         let record = planned.unwrap().1.unwrap();
         written.catalogue.apply(&record).unwrap();
         written.write(&record);

@@ -21,7 +21,6 @@ use std::sync::atomic::Ordering::Relaxed;
 struct Text(String);
 
 /// A label's value. The format has no escape for other control characters than a newline, so they are spelled out, as `\u{1b}`.
-#[doc(hidden)]
 #[must_use]
 pub fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());

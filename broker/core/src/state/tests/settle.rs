@@ -3,7 +3,8 @@
 use super::bench::{Bench, LEASE, LOW, QUEUE, id};
 use crate::api::{Settled, Verb};
 use crate::event::{DeadReason, DeliveryId, End};
-use crate::state::{FINISHED_MAX, Standing, settled};
+use crate::state::shard::FINISHED_MAX;
+use crate::state::{Standing, settled};
 use std::time::Duration;
 
 const EXTEND: Verb = Verb::Extend(Duration::from_millis(500));

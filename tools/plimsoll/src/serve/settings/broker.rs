@@ -386,7 +386,7 @@ mod tests {
         {
             let mut layers = Layers::default();
             layers.set("listen", &listen, &super::super::layers::Source::Flag("--set"));
-            let all = take(layers).unwrap().http.listen;
+            let all = take(layers).unwrap().http.addresses;
             assert_eq!(Vec::from_iter(all.iter().map(|of| of.address.port())), vec![80; count]);
         }
     }
