@@ -26,7 +26,7 @@ pub(super) fn worker_link(name: Option<&str>) -> Markup {
 pub(super) fn missing_nodes(nodes: &[u32]) -> Markup {
     html! {
         @if !nodes.is_empty() {
-            p.banner.soft { "The figures are incomplete. These nodes did not answer, or run an earlier version: " (joined(nodes)) "." }
+            p.banner.soft { "The figures are incomplete. These nodes did not answer: " (joined(nodes)) "." }
         }
     }
 }

@@ -56,7 +56,7 @@ fn the_overview_names_slow_and_failing_jobs_but_no_rare_or_old_failures() {
         assert_shows(&page, &["1970-01-01 00:03:00", "has no earlier figures"]);
         let places =
             ["broken", "crawling", "rarely", "job=well"].map(|name| page.find(name).unwrap());
-        assert!(places.is_sorted() && page.contains("run an earlier version: 3."), "{page}");
+        assert!(places.is_sorted() && page.contains("did not answer: 3."), "{page}");
         let page = viewer.get("/ui/jobs?sort=run&q=L").await;
         assert!(page.find("job=well").unwrap() < page.find("crawling").unwrap());
         assert!(!page.contains("broken"));

@@ -21,6 +21,10 @@ const BURSTS: &str = "it refused webhooks that their sender never repeats; 100 c
 const UNKNOWN: &str =
     "0 was told of a queue that cannot be read; clients of the release take what is missing for 0";
 
+/// Schemas that have another name now, and aliases. The changelog has the step.
+pub(crate) const SCHEMAS: &[&str] =
+    &["Settled2", "QueueLineOfSettled2", "QueueLineOfSettled", "Counts"];
+
 /// Of the command's words and options.
 pub(crate) const COMMAND: &[Corrected] = &[];
 

@@ -4,7 +4,7 @@
 //! What this does not see: rules that stand only in descriptions, such as the most bytes of a name, and what a route does.
 
 use super::broker::{ClockFrom, Served};
-use super::corrections::{ROUTES, hold};
+use super::corrections::{ROUTES, SCHEMAS, hold};
 use super::{LAST, read_json, released};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -308,7 +308,8 @@ fn schemas_keep_their_names() {
         )
     };
     let then = last_release();
-    for (name, _) in members(then.pointer("/components/schemas")) {
+    let all = members(then.pointer("/components/schemas"));
+    for (name, _) in all.filter(|(name, _)| !SCHEMAS.contains(&name.as_str())) {
         assert!(now["components"]["schemas"][name].is_object(), "{name} is gone");
         assert!(marks(&then, name).is_subset(&marks(&now, name)), "{name} is another schema now");
     }
