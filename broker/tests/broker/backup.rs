@@ -203,7 +203,8 @@ async fn no_id_from_before_a_restore_is_given_again() {
     let (source, queues) =
         (Broker::start(on_disk(&disk(0))).await.unwrap(), ["saved", "later"].map(name));
     declare(&source, &queues[0]).await;
-    let saved = save(&serve(&source).1).await;
+    let (_served, caller) = serve(&source);
+    let saved = save(&caller).await;
     declare(&source, &queues[1]).await;
     let mut ids = vec![publish(&source, &queues[1], "old").await];
     for seed in [1, 2] {

@@ -226,5 +226,5 @@ pub(super) async fn step<T>(
     step: impl FnOnce(crate::owner::ReplyTo<T>) -> BackupStep,
 ) -> Result<T, Fault> {
     let asked = super::owners::ask(&queue.owner, |answer| Command::Backup(queue.id, step(answer)));
-    in_time(broker.inner.answer_max, asked).await
+    in_time(broker.inner.options.answer_max, asked).await
 }

@@ -133,7 +133,7 @@ impl Session {
         }
         for probe in Vec::from_iter(leads.into_values().map(|lead| lead.probe())) {
             let holds = async { probe.await.map_err(|_| elsewhere()) };
-            in_time(broker.inner.answer_max, holds).await.map_err(failed)?;
+            in_time(broker.inner.options.answer_max, holds).await.map_err(failed)?;
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ async fn pin(
     queue: &Arc<Listed>,
 ) -> Result<(Box<Cut>, OwnedMutexGuard<()>), Fault> {
     let mover = broker.inner.transfers.mover(Arc::clone(queue));
-    let transfers = in_time(broker.inner.answer_max, mover.hold()).await?;
+    let transfers = in_time(broker.inner.options.answer_max, mover.hold()).await?;
     let pin = Arc::clone(pins.lock().entry(queue.id).or_default());
     Ok((step(broker, queue, |answer| BackupStep::Pin(pin, answer)).await?, transfers))
 }

@@ -103,11 +103,11 @@ impl Broker {
                 self.inner.registry.find(to)?;
             }
             let id = source.id;
-            let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
+            let (prefix, time) = (prefix.to_owned(), self.inner.options.answer_max / 2);
             let ask = Redrive { name: name.clone(), ids, to, prefix, time };
             let way = self.inner.transfers.mover(source);
             let work = detached(ask.run(way, self.inner.audit.clone()));
-            let answer = in_time(self.inner.answer_max, work).await;
+            let answer = in_time(self.inner.options.answer_max, work).await;
             answer.map_err(|fault| self.or_deleted(name, id, fault))
         })
     }

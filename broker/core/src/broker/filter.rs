@@ -60,7 +60,7 @@ impl Broker {
         prefix: &str,
     ) -> Result<Moved, Fault> {
         to.iter().try_for_each(|to| self.inner.registry.find(to).map(drop))?;
-        let until = self.inner.time.elapsed() + self.inner.answer_max / 2;
+        let until = self.inner.time.elapsed() + self.inner.options.answer_max / 2;
         let mut ids = Vec::new();
         let dead = self.each_dead(name, filter, |dead| ids.push(dead.seq)).await?;
         let mut all = Moved { dead, ..Moved::default() };

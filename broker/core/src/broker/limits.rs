@@ -97,7 +97,7 @@ impl Broker {
             again(|| broker.persist(section, &patch)).await?;
             broker.end_live_changes(section, &patch).await
         };
-        boxed(in_time(self.inner.answer_max, detached(work)))
+        boxed(in_time(self.inner.options.answer_max, detached(work)))
     }
 
     async fn persist(&self, section: Section, patch: &Value) -> Result<(), Unchanged> {

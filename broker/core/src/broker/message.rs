@@ -98,7 +98,7 @@ impl Broker {
             audit.note(Action::Cancel, Some(of.as_str()), &said);
             Ok(cancelled)
         };
-        let answer = in_time(self.inner.answer_max, detached(work)).await;
+        let answer = in_time(self.inner.options.answer_max, detached(work)).await;
         self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await
     }
 
@@ -116,7 +116,7 @@ impl Broker {
             }
             Ok(RunNow { id: seq.to_string(), was })
         };
-        let answer = in_time(self.inner.answer_max, detached(work)).await;
+        let answer = in_time(self.inner.options.answer_max, detached(work)).await;
         self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await
     }
 

@@ -106,9 +106,8 @@ struct Inner {
     cluster: Option<Arc<Cluster>>,
     bootstrap_failure: Mutex<Option<crate::api::AttentionItem>>,
     bounds: Bounds,
-    answer_max: Duration,
-    retention_ms: Option<u64>,
-    amqp_payload_max: Option<usize>,
+    /// As they were at the start.
+    options: BrokerOptions,
     time: Time,
     audit: Audit,
     results: outcome::Results,
@@ -136,7 +135,7 @@ pub struct Broker {
 
 impl Inner {
     fn begin_retention(&self) {
-        if let Some(ms) = self.retention_ms {
+        if let Some(ms) = self.options.retention_ms() {
             self.registry.retention_ms.get_or_init(|| ms);
         }
     }
@@ -300,7 +299,7 @@ impl Broker {
         name: &QueueName,
         command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
     ) -> Result<T, Fault> {
-        self.ask_within(name, self.inner.answer_max, command).await
+        self.ask_within(name, self.inner.options.answer_max, command).await
     }
 
     async fn ask_within<T>(
@@ -382,7 +381,7 @@ impl Broker {
     ) -> Boxed<'_, Result<T, Fault>> {
         let store = Arc::clone(&self.inner.catalogue);
         let work = catalogue::again(move || change(Arc::clone(&store)));
-        boxed(in_time(self.inner.answer_max, detached(work)))
+        boxed(in_time(self.inner.options.answer_max, detached(work)))
     }
 
     /// Deletes a queue with all that it holds: gone for good when this returns. Goes on when the caller leaves.
@@ -471,7 +470,7 @@ impl Broker {
         };
         // A queue that has taken the name meanwhile may have another script.
         let answers = self
-            .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {
+            .ask_listed(name, &listed, self.inner.options.answer_max, |queue, answer| {
                 Command::Publish(queue, (messages, hashes, exemptions), held, answer)
             })
             .await?;
@@ -503,7 +502,7 @@ impl Broker {
             Box::pin(self.claim(name, declaration)).await?;
         }
         // Given up, it is undone: nothing stays leased.
-        let time = self.inner.answer_max + ask.wait;
+        let time = self.inner.options.answer_max + ask.wait;
         self.ask_within(name, time, |queue, answer| {
             Command::Receive(queue, ask, credit, declaration, answer)
         })

@@ -226,7 +226,7 @@ impl Broker {
             }
             Ok(())
         };
-        in_time(self.inner.answer_max, stored).await
+        in_time(self.inner.options.answer_max, stored).await
     }
 
     /// Lets the queues of a backup be served. Says whether the broker has taken its tokens, limits and rates. Goes on when the caller

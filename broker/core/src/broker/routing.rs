@@ -40,7 +40,7 @@ impl Broker {
         boxed(async move {
             let store = Arc::clone(&self.inner.catalogue);
             let work = async move { Ok(store.change_routing(change, prefix.as_deref()).await) };
-            in_time(self.inner.answer_max, detached(work)).await?
+            in_time(self.inner.options.answer_max, detached(work)).await?
         })
     }
 

@@ -27,7 +27,7 @@ impl Broker {
     }
 
     pub(crate) fn amqp_payload_max(&self) -> usize {
-        let max = self.inner.amqp_payload_max.or(self.lowered_payload_max());
+        let max = self.inner.options.amqp_payload_max.or(self.lowered_payload_max());
         max.unwrap_or(AMQP_PAYLOAD_MAX).min(LARGE_PAYLOAD_MAX)
     }
 

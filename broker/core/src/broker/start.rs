@@ -582,8 +582,6 @@ pub(super) async fn start(
     let courier = cluster.clone().map(|of| of as _);
     let meters = nodes.iter().map(|_| Default::default()).collect();
     Ok(Inner {
-        retention_ms: options.retention_ms(),
-        amqp_payload_max: options.amqp_payload_max,
         catalogue: catalogue.into(),
         transfers: Transfers::start(Arc::clone(&registry), courier, time.clone()),
         writers: Writers {
@@ -606,7 +604,6 @@ pub(super) async fn start(
         searches: Default::default(),
         backups: Default::default(),
         bounds: options.bounds(),
-        answer_max: options.answer_max,
         settings,
         nodes,
         registry,
@@ -615,5 +612,6 @@ pub(super) async fn start(
         time,
         audit,
         cluster,
+        options,
     })
 }

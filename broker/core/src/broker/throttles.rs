@@ -101,7 +101,8 @@ impl Broker {
             }
         }
         let hold = |answer| Command::Shard(ShardCommand::Hold(bucket, time, answer));
-        let asked = owners.iter().map(|of| in_time(self.inner.answer_max, owners::ask(of, hold)));
+        let asked =
+            owners.iter().map(|of| in_time(self.inner.options.answer_max, owners::ask(of, hold)));
         join_all(asked).await.into_iter().collect()
     }
 

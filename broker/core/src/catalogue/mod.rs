@@ -240,8 +240,9 @@ impl Catalogue {
                     first_id: self.get_id(*id).map_or(*first_id, |queue| queue.first_id),
                     states_max_dead: *states_max_dead,
                 };
+                let takes_over = self.is_empty() && settings.restoring.is_some();
                 self.set(meta)?;
-                if settings.restoring.is_some() {
+                if takes_over {
                     // The broker of the backup may have had queues of any name.
                     self.deleted = Deleted(None);
                 }

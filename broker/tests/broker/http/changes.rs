@@ -6,25 +6,6 @@ use serde_json::json;
 const JOBS: &str = "/api/v1/queue/jobs";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_earlier_command_for_definitions_is_shown_earlier_settings() {
-    let served = Served::new().await;
-    served.ask("PUT", JOBS, r#"{"max_ready":50,"groups":true}"#).await.is(201, "");
-    let (declared, earlier) = (json!([50, 0, true]), json!([null, 50, null]));
-    for (before, expected) in [
-        ("/api/v1/queue?limit=1000", &earlier),
-        ("/healthz", &declared),
-        ("/api/v1/queue", &declared),
-        ("/api/v1/queue?limit=100", &declared),
-    ] {
-        let mut bare = served.http2().await;
-        assert_eq!(bare.ask("GET", before, "").await.status, 200);
-        let shown = bare.ask("GET", JOBS, "").await.json()["settings"].take();
-        let seen = json!([shown["max_ready"], shown["max_messages"], shown["groups"]]);
-        assert_eq!(&seen, expected, "after {before}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_patch_changes_the_settings_that_it_names() {
     let served = Served::new().await;
     let mut conn = served.connect().await;

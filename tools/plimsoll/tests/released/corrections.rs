@@ -13,6 +13,10 @@ pub(crate) const ROUTES: &[Corrected] = &[
     ("GET /api/v1/queue/{queue}: 200: \"bytes\" may be missing now", UNKNOWN),
     ("GET /api/v1/queue/{queue}: 200.depth: may be \"null\" now", UNKNOWN),
     ("GET /api/v1/queue/{queue}: 200.bytes: may be \"null\" now", UNKNOWN),
+    (
+        "GET /api/v1/queue/{queue}/search: 200.more_inside: \"null\" is gone",
+        "only a leader of 0.3.0 gave it",
+    ),
 ];
 
 const BACK_OFF: &str = "the shortest outage used all attempts; 0 can still be set";

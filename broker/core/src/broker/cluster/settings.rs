@@ -179,7 +179,10 @@ impl Cluster {
             // Before any change of this node, which its own start must not end.
             if !*has_started {
                 let mut digests = self.following.digests.clone();
-                digests.insert("broker.retention".to_owned(), inner.retention_ms.unwrap_or(0));
+                digests.insert(
+                    "broker.retention".to_owned(),
+                    inner.options.retention_ms().unwrap_or(0),
+                );
                 new.main.note_start(self.node(), &digests);
             }
             change(&mut new)?;
@@ -265,7 +268,7 @@ impl Broker {
             inner.audit.note(section.action(), None, &patch.to_string());
             Ok(())
         };
-        in_time(self.inner.answer_max, detached(work)).await
+        in_time(self.inner.options.answer_max, detached(work)).await
     }
 
     /// Ends the live changes that would hide a patch that has just been persisted.

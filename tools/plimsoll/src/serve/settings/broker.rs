@@ -345,7 +345,7 @@ mod tests {
             ("RATES__TENANTS__ACME__TIER", "free", "the section [rates.tenants]"),
             ("LISTEN__PROTOCOL", "mqtt", "expected \"http\" or \"amqp\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
-            ("ACCESS__ADMIN_TOKEN", &secret, "did you mean http.admin_token_file?"),
+            ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
             ("ACCESS__ADMIN_TOKEN_FILE", &secret, "found a secret"),
             ("LIMITS__DISK__HARD__SHARE", "5", "limits.disk.hard.share: "),
             ("LIMITS__DISK__HARD__SHARE", "50%", "limits.disk"),
