@@ -1,6 +1,9 @@
 """Backups of queues with lengths and priorities."""
 
 import json
+import re
+import threading
+from collections import Counter
 
 import pika
 from case import Case, drain, take
@@ -31,6 +34,30 @@ class Backup(Case):
         self.command("queue", "resume", "q")
         until(lambda: self.queue("q")["messages"]["ready"] == 2)
         self.assertEqual(drain(channel, "q"), [b"1", b"new"])
+
+    def test_a_dead_letter_that_is_moving_is_saved_once(self):
+        channel = self.channel("target")
+        letters = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "target"}
+        channel.queue_declare("source", durable=True, arguments=letters)
+        confirmed, stop = [], threading.Event()
+
+        def publish():
+            while not stop.is_set():
+                body = b"<letter %d>" % len(confirmed)
+                channel.basic_publish("", "source", body)
+                confirmed.append(body)
+
+        publisher = threading.Thread(target=publish)
+        publisher.start()
+        self.addCleanup(publisher.join)
+        self.addCleanup(stop.set)
+        until(lambda: confirmed)
+        for nth in range(10):
+            file, before = self.broker.directory / f"backup-{nth}", set(confirmed[:])
+            self.command("backup", "save", str(file))
+            saved = Counter(re.findall(rb"<letter \d+>", file.read_bytes()))
+            self.assertEqual([body for body, copies in saved.items() if copies > 1], [])
+            self.assertEqual(before - saved.keys(), set())
 
     def test_priority_10_is_kept(self):
         channel = self.channel()

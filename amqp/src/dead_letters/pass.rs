@@ -152,6 +152,7 @@ pub(super) async fn run(
                 break;
             }
         }
+        let _moving = queues.service.lock_letters(name).await?;
         let moved = pass.store(&read).await;
         if !moved.is_empty() {
             queues.own.remove_moved(name, moved.clone()).await?;

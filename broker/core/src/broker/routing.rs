@@ -1,12 +1,14 @@
 //! Exchanges and bindings, as the broker's callers see them.
 
 use super::{Broker, RoutingError, detached, in_time};
+use crate::api::Fault;
 use crate::name::QueueName;
 use crate::owner::Listed;
 use crate::routing::{Change, Host, Topology};
 use crate::task::{Boxed, boxed, spawn};
 use parking_lot::RwLockReadGuard;
 use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
 
 impl Broker {
     pub(crate) fn registry(&self) -> &crate::owner::Registry {
@@ -51,6 +53,13 @@ impl Broker {
             .into_iter()
             .filter_map(|of| Some((of.clone(), self.inner.registry.find(&of).ok()?)));
         found.filter(|(_, queue)| queue.letters.to().is_none()).collect()
+    }
+
+    pub(crate) async fn lock_letters(
+        &self,
+        name: &QueueName,
+    ) -> Result<OwnedMutexGuard<()>, Fault> {
+        Ok(Arc::clone(&self.inner.registry.find(name)?.letters.mover).lock_owned().await)
     }
 
     pub(crate) fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {

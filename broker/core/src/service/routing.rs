@@ -10,6 +10,7 @@ use crate::routing::{Change, Destination, Host, Routing, Topology};
 use crate::share::Who;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
 
 /// Why a change of exchanges or bindings was not made.
 #[derive(Debug)]
@@ -48,6 +49,15 @@ impl Service {
     /// Forgets a queue in memory, with its bindings. In a cluster it has a host, and is forgotten a moment later.
     pub fn forget_queue(&self, name: &QueueName, host: Option<Host>) {
         self.broker.forget_queue(name, host);
+    }
+
+    /// Whoever moves dead letters out of a queue holds this from the first copy until the originals are removed. A backup waits for it,
+    /// and so saves each letter once.
+    ///
+    /// # Errors
+    /// There is no such queue.
+    pub async fn lock_letters(&self, name: &QueueName) -> Result<OwnedMutexGuard<()>, Error> {
+        Ok(self.broker.lock_letters(name).await?)
     }
 
     /// Says why dead messages of a queue do not reach their exchange, or that they do. Explanations and alerts show it.
