@@ -10,7 +10,9 @@ use libfuzzer_sys::fuzz_target;
 use plimsoll::Offset;
 use plimsoll_broker_core::access::{Proxies, webhook};
 use plimsoll_broker_core::api::{Band, NewMessage, QueueId, QueueSettings, Seq, Turn};
-use plimsoll_broker_core::catalogue::{BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record};
+use plimsoll_broker_core::catalogue::{
+    BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record,
+};
 use plimsoll_broker_core::event::{DeliveryId, Entry, Place};
 use plimsoll_broker_core::message::{self, MessageHead};
 use plimsoll_broker_core::name::QueueName;

@@ -5,7 +5,7 @@ use broker_tests::common::{declare, message, name, options, publish, receive, st
 use plimsoll::fs::Space;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker_core::api::{
-    Band, Counts, FaultKind, Moved, NewMessage, QueueSettings, Redriven, Seq, Settled, Verb,
+    Band, Counts, FaultKind, Moved, NewMessage, QueueSettings, Seq, Settled, Verb,
 };
 use plimsoll_broker_core::broker::Broker;
 use plimsoll_broker_core::name::QueueName;
@@ -74,7 +74,7 @@ async fn dead_letters_go_back_to_the_queue_that_they_died_in() {
     // What was published there died nowhere, and stays.
     publish(&broker, &grave, "own").await;
     let done = broker.redrive(&grave, None).await.unwrap();
-    assert_eq!(done, Redriven { redriven: 1, dead: 0 });
+    assert_eq!(done, Moved { redriven: 1, ..Moved::default() });
     assert_eq!(counts(&broker, &grave).await, Counts { ready: 1, ..Counts::default() });
     broker.stop().await;
     broker = start(dir.path()).await;
@@ -87,7 +87,7 @@ async fn dead_letters_go_back_to_the_queue_that_they_died_in() {
     ready(&broker, &grave, 2).await;
     assert_eq!(broker.redrive(&grave, None).await.unwrap().redriven, 1);
     // In the queue where it died it is a message as others are: it does not move on.
-    assert_eq!(broker.redrive(&jobs, None).await.unwrap(), Redriven::default());
+    assert_eq!(broker.redrive(&jobs, None).await.unwrap(), Moved::default());
     assert_eq!(counts(&broker, &jobs).await.ready, 1);
     broker.stop().await;
 }

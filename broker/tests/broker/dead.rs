@@ -2,7 +2,7 @@
 
 use broker_tests::common;
 use broker_tests::common::{declare, name, no_backoff, options, publish, receive};
-use plimsoll_broker_core::api::{DeadMessage, QueueSettings, Redriven, Seq, Settled, Verb};
+use plimsoll_broker_core::api::{DeadMessage, Moved, QueueSettings, Seq, Settled, Verb};
 use plimsoll_broker_core::broker::Broker;
 use plimsoll_broker_core::event::DeadReason;
 use plimsoll_broker_core::name::QueueName;
@@ -80,7 +80,10 @@ async fn q6_attempts_start_anew_and_an_old_receipt_settles_nothing() {
     publish(&broker, &jobs, "a").await;
     let old = receive(&broker, &jobs, 1, SOON).await.remove(0).receipt;
     assert_eq!(settle(&broker, &jobs, Verb::Reject, &old).await, Settled::Done);
-    assert_eq!(broker.redrive(&jobs, None).await.unwrap(), Redriven { redriven: 1, dead: 0 });
+    assert_eq!(
+        broker.redrive(&jobs, None).await.unwrap(),
+        Moved { redriven: 1, ..Moved::default() }
+    );
     broker.stop().await;
     drop(broker);
 

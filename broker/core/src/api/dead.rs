@@ -107,21 +107,6 @@ pub struct DeadMessages {
     pub next: Option<Seq>,
 }
 
-/// What a redrive did.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Redriven {
-    /// Messages that are ready again.
-    pub redriven: u64,
-    /// Messages that are still dead.
-    pub dead: u64,
-}
-
-impl From<Moved> for Redriven {
-    fn from(moved: Moved) -> Self {
-        Self { redriven: moved.redriven, dead: moved.dead }
-    }
-}
-
 /// The result of a redrive that may move messages to other queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]

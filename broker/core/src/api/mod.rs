@@ -38,9 +38,7 @@ pub use band::{Band, Turn};
 pub(crate) use by_queue::{ByQueue, IdHasher};
 use bytes::Bytes;
 pub use dead::DeadFilter;
-pub use dead::{
-    DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
-};
+pub use dead::{DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Stay};
 pub use fault::{Fault, FaultKind, Full};
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;

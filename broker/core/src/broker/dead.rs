@@ -2,7 +2,7 @@
 
 use super::transfer::Redrive;
 use super::{Broker, detached, in_time};
-use crate::api::{DeadMessages, DeadPage, Fault, Moved, Purged, Redriven, Seq, bounds};
+use crate::api::{DeadMessages, DeadPage, Fault, Moved, Purged, Seq, bounds};
 use crate::audit::Action;
 use crate::event::ERROR_MAX;
 use crate::name::QueueName;
@@ -53,12 +53,8 @@ impl Broker {
     ///
     /// # Errors
     /// As there.
-    pub async fn redrive(
-        &self,
-        name: &QueueName,
-        ids: Option<Vec<Seq>>,
-    ) -> Result<Redriven, Fault> {
-        self.redrive_to(name, ids, None).await.map(Redriven::from)
+    pub async fn redrive(&self, name: &QueueName, ids: Option<Vec<Seq>>) -> Result<Moved, Fault> {
+        self.redrive_to(name, ids, None).await
     }
 
     /// Makes dead messages ready again, those with these numbers (1 to 1,000) or all of them: they are delivered in the order of

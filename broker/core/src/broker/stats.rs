@@ -1,57 +1,70 @@
 //! The counters of all shards, added up.
 
 use super::Broker;
+use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
 
-/// What the broker did since its start, in numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Counts since the broker's start, unless a field says *now*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BrokerStats {
-    /// Queues.
+    /// Queues now.
     pub queues: u64,
     /// Confirmed publishes.
     pub published: u64,
-    /// Duplicates answered from their key.
+    /// Publishes that were already stored under the same key.
     pub duplicates: u64,
     /// Publishes refused because a queue was full.
     pub queue_full: u64,
-    /// Deliveries.
     pub delivered: u64,
-    /// Deliveries undone before their handoff.
+    /// Deliveries that never reached their consumer.
     pub undone: u64,
-    /// Acks that finished a message.
     pub acked: u64,
     /// Failed attempts: deliveries that were given back with a nack.
     pub nacked: u64,
     /// Leases that ended.
     pub expired: u64,
-    /// Messages whose time to live was over before they were done.
+    /// Messages that expired.
     pub outlived: u64,
-    /// Messages that died: given up, rejected, or kept as dead when they expired or were dropped.
+    /// Messages that died.
     pub dead: u64,
     /// Messages dropped to make room for newer ones.
     pub dropped: u64,
-    /// Dead messages that went because there were too many.
+    /// Dead messages deleted because there were more than `max_dead`.
     pub dead_trimmed: u64,
     /// Messages in flight now.
     pub in_flight: u64,
-    /// Idempotency keys held now, and those that left before their time for want of room.
+    /// Idempotency keys remembered now.
     pub marks: u64,
-    /// See `marks`.
+    /// Idempotency keys forgotten early for lack of room.
     pub marks_dropped: u64,
-    /// Messages that an `on_enqueue` script got.
-    pub script_runs: u64,
-    /// Those that it failed on.
-    pub script_failures: u64,
     /// How often a shard was loaded again because its event log failed.
     pub reloads: u64,
+    // The rest is shown only as metrics.
+    /// Messages that an `on_enqueue` script got.
+    #[serde(skip)]
+    pub script_runs: u64,
+    /// Those that it failed on.
+    #[serde(skip)]
+    pub script_failures: u64,
     /// Messages that were published to a shard's log.
+    #[serde(skip)]
     pub shard_log_published: u64,
     /// Messages that were moved from there to their queue's log, and so written twice.
+    #[serde(skip)]
     pub shard_log_moved: u64,
     /// Messages that were finished there, so that only a stub was moved.
+    #[serde(skip)]
     pub shard_log_finished: u64,
     /// How often `adaptive_prefetch` reduced what a consumer may have in flight.
+    #[serde(skip)]
     pub prefetch_reductions: u64,
+    /// Deaths, without those by which a delay queue passes its messages on.
+    #[serde(skip)]
+    pub given_up: u64,
+    /// Snapshots that shards began to write.
+    #[serde(skip)]
+    pub snapshots: u64,
 }
 
 #[doc(hidden)]
@@ -87,18 +100,9 @@ impl Broker {
             sum.marks_dropped += tally.marks_dropped;
             sum.reloads += tally.reloads;
             sum.prefetch_reductions += tally.prefetch_reductions;
+            sum.given_up += tally.all.dead.saturating_sub(tally.delays_ended);
+            sum.snapshots += tally.snapshots;
         }
         sum
-    }
-
-    /// Deaths, without those by which a delay queue passes its messages on.
-    pub(crate) fn given_up(&self) -> u64 {
-        let tallies = self.inner.owners.all.iter().map(|owner| *owner.tally.lock());
-        tallies.map(|tally| tally.all.dead.saturating_sub(tally.delays_ended)).sum()
-    }
-
-    /// Apart from [`BrokerStats`], where a new field would break its users' literals.
-    pub(crate) fn snapshots(&self) -> u64 {
-        self.inner.owners.all.iter().map(|owner| owner.tally.lock().snapshots).sum()
     }
 }

@@ -26,7 +26,7 @@ pub struct NodeResponse {
     /// Data directories, in the order of the setting `data_dir` of queues.
     pub data: Vec<DataResponse>,
     pub http: HttpResponse,
-    pub broker: StatsResponse,
+    pub broker: BrokerStats,
     pub machine: MachineResponse,
     pub process: ProcessResponse,
 }
@@ -100,7 +100,7 @@ impl UsageResponse {
 }
 
 /// A device.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Disk"))]
 pub struct DiskResponse {
@@ -122,7 +122,7 @@ pub struct DiskResponse {
 }
 
 /// Memory.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Memory"))]
 pub struct MemoryResponse {
@@ -179,69 +179,6 @@ pub struct ProcessResponse {
     /// Descriptors: files and connections.
     pub open_files: Option<u64>,
     pub open_files_max: Option<u64>,
-}
-
-/// Counts since the broker's start, unless a field says *now*.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "BrokerStats"))]
-pub struct StatsResponse {
-    /// Queues now.
-    pub queues: u64,
-    /// Confirmed publishes.
-    pub published: u64,
-    /// Publishes that were already stored under the same key.
-    pub duplicates: u64,
-    /// Publishes refused because a queue was full.
-    pub queue_full: u64,
-    pub delivered: u64,
-    /// Deliveries that never reached their consumer.
-    pub undone: u64,
-    pub acked: u64,
-    /// Failed attempts: deliveries that were given back with a nack.
-    pub nacked: u64,
-    /// Leases that ended.
-    pub expired: u64,
-    /// Messages that expired.
-    pub outlived: u64,
-    /// Messages that died.
-    pub dead: u64,
-    /// Messages dropped to make room for newer ones.
-    pub dropped: u64,
-    /// Dead messages deleted because there were more than `max_dead`.
-    pub dead_trimmed: u64,
-    /// Messages in flight now.
-    pub in_flight: u64,
-    /// Idempotency keys remembered now.
-    pub marks: u64,
-    /// Idempotency keys forgotten early for lack of room.
-    pub marks_dropped: u64,
-    /// How often a shard was loaded again because its event log failed.
-    pub reloads: u64,
-}
-
-impl From<BrokerStats> for StatsResponse {
-    fn from(of: BrokerStats) -> Self {
-        Self {
-            queues: of.queues,
-            published: of.published,
-            duplicates: of.duplicates,
-            queue_full: of.queue_full,
-            delivered: of.delivered,
-            undone: of.undone,
-            acked: of.acked,
-            nacked: of.nacked,
-            expired: of.expired,
-            outlived: of.outlived,
-            dead: of.dead,
-            dropped: of.dropped,
-            dead_trimmed: of.dead_trimmed,
-            in_flight: of.in_flight,
-            marks: of.marks,
-            marks_dropped: of.marks_dropped,
-            reloads: of.reloads,
-        }
-    }
 }
 
 impl From<&DiskReading> for DiskResponse {
@@ -311,7 +248,7 @@ impl NodeResponse {
                 body_budget_free_bytes: front.service.budget().free(),
                 body_budget_bytes: front.service.budget().max(),
             },
-            broker: stats.into(),
+            broker: stats,
             machine: MachineResponse {
                 cpus: usage.cpus,
                 cpu_percent: usage.cpu_percent,

@@ -1,7 +1,7 @@
 //! Redrives: dead messages are ready again, and dead letters go back to where they died, or to another queue.
 
 use super::{Mover, step};
-use crate::api::{Fault, Moved, Redriven, Seq, Stay};
+use crate::api::{Fault, Moved, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
 use crate::broker::owners::ask;
 use crate::name::QueueName;
@@ -58,7 +58,7 @@ impl Redrive {
                 let _asking = audit.asking(Action::Redrive, back.name.as_str());
                 ask(&source.owner, |answer| Command::Redrive(source.id, ids, answer)).await
             }
-            false => Ok((Redriven::default(), 0)),
+            false => Ok(Moved::default()),
         };
         let page = ask(&source.owner, |answer| Command::Dead(source.id, None, 1, answer)).await;
         // A refusal would say that nothing was done.
@@ -68,10 +68,9 @@ impl Redrive {
         };
         done.dead = page.map_err(cut)?.total;
         match own {
-            Ok((own, messages)) => {
+            Ok(own) => {
                 done.redriven += own.redriven;
-                let why = Fault::UniqueKeyTaken.to_string();
-                done.stay.extend((messages > 0).then_some(Stay { messages, why }));
+                done.stay.extend(own.stay);
             }
             Err(fault) if moved == 0 || matches!(fault, Fault::Unknown(_)) => return Err(fault),
             Err(fault) => {

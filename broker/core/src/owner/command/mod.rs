@@ -27,7 +27,7 @@ pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
     Cancelled, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions, Fault, FoundState,
-    MessageView, NewMessage, PublishAnswer, Purged, QueueId, Receive, Redriven, Seq, Settled, Verb,
+    MessageView, Moved, NewMessage, PublishAnswer, Purged, QueueId, Receive, Seq, Settled, Verb,
 };
 use crate::catalogue::QueueMeta;
 use crate::event::Place;
@@ -56,7 +56,7 @@ pub(crate) enum Command {
     Search(QueueId, Place, Option<FoundState>, ReplyTo<Option<Window>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
-    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
+    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<Moved>),
     Purge(QueueId, bool, ReplyTo<Purged>),
     /// All dead messages, or those with these sorted numbers.
     PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),

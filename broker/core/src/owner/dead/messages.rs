@@ -2,7 +2,8 @@
 
 use super::{Done, Sink};
 use crate::api::{
-    DeadMessage, DeadMessages, DeadPage, Fault, Purged, QueueId, RECEIVE_BYTES_MAX, Redriven, Seq,
+    DeadMessage, DeadMessages, DeadPage, Fault, Moved, Purged, QueueId, RECEIVE_BYTES_MAX, Seq,
+    Stay,
 };
 use crate::audit::{Action, counted};
 use crate::owner::command::{Command, ReplyTo, stopping};
@@ -61,7 +62,7 @@ pub(crate) fn redrive(
     deliveries: &mut Deliveries,
     queue: QueueId,
     ids: Option<BTreeSet<Seq>>,
-    answer: ReplyTo<(Redriven, u64)>,
+    answer: ReplyTo<Moved>,
 ) {
     if shard.mode != Mode::Running {
         let why = "the event log failed and is being read again; nothing was done";
@@ -101,7 +102,9 @@ pub(crate) fn redrive(
         return;
     }
     let dead = state.counts().dead - redriven;
-    let done = (Redriven { redriven, dead }, taken.unwrap_or(0));
+    let stay = |messages| Stay { messages, why: Fault::UniqueKeyTaken.to_string() };
+    let stay = Vec::from_iter(taken.filter(|&messages| messages > 0).map(stay));
+    let done = Moved { redriven, dead, stay, more: false };
     let last = events.pop();
     for event in events {
         shard.event(event, None);

@@ -46,9 +46,9 @@ pub(super) fn write(text: &mut Text, broker: &Broker) {
         (
             "messages_given_up_total",
             "Messages that died, except by expiry in a delay queue of AMQP.",
-            broker.given_up(),
+            stats.given_up,
         ),
-        ("shard_snapshots_total", "Snapshots that shards began to write.", broker.snapshots()),
+        ("shard_snapshots_total", "Snapshots that shards began to write.", stats.snapshots),
         ("script_runs_total", "Messages that an on_enqueue script got.", stats.script_runs),
         (
             "script_failures_total",

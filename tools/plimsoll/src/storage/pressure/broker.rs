@@ -4,9 +4,8 @@
 use crate::storage::holder::Holder;
 use plimsoll::pressure::{DiskReading, DiskReason, LimitFrom, MemoryReading, MemoryReason};
 use plimsoll::{Level, Limits};
-use plimsoll_broker::http::responses::UsageResponse;
+use plimsoll_broker::http::responses::{DataResponse, DiskResponse, MemoryResponse, UsageResponse};
 use plimsoll_client::Client;
-use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,13 +15,13 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 type Failed = Box<dyn std::error::Error + Send + Sync>;
 
 /// What a broker says of one data directory.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Told {
     pub(super) teller: Teller,
     /// The directory, as this command was given it.
     pub(super) dir: PathBuf,
-    disk: Disk,
-    memory: Memory,
+    disk: DiskResponse,
+    memory: MemoryResponse,
     pub(super) reserve: Reserve,
     pub(super) usage: Option<UsageResponse>,
 }
@@ -51,50 +50,6 @@ pub(crate) struct Answers {
     pub(crate) silent: Vec<String>,
 }
 
-/// The part of `GET /api/v1/node` that is used. `GET /api/v1/limits` gives the limits as a settings file has them.
-#[derive(Debug, Deserialize)]
-struct Node {
-    data: Vec<Data>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Data {
-    disks: Vec<Disk>,
-    memory: Memory,
-    reserve_held_bytes: u64,
-    reserve_target_bytes: u64,
-    usage: Option<UsageResponse>,
-}
-
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-struct Disk {
-    dirs: Vec<String>,
-    level: String,
-    reason: String,
-    since_ms: u64,
-    total_bytes: u64,
-    free_bytes: u64,
-    spare_bytes: u64,
-    soft_bytes: u64,
-    hard_bytes: u64,
-    reserve_bytes: u64,
-    clear_bytes: u64,
-    hard_in_ms: Option<u64>,
-}
-
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-struct Memory {
-    level: String,
-    reason: String,
-    since_ms: u64,
-    used_bytes: u64,
-    limit_bytes: u64,
-    limit_from: String,
-    soft_bytes: u64,
-    hard_bytes: u64,
-    clear_bytes: u64,
-}
-
 /// Asks the brokers that hold these directories.
 pub(crate) fn ask(dirs: &[PathBuf]) -> Answers {
     let holders = dirs.iter().filter_map(|dir| Holder::read(dir).map(|holder| (dir, holder)));
@@ -109,7 +64,7 @@ pub(crate) fn ask(dirs: &[PathBuf]) -> Answers {
             let ask = async { tokio::time::timeout(ANSWER_MAX, ask_one(&holder.url)).await };
             runtime.block_on(ask).ok()?.ok()
         });
-        match answer.and_then(|(node, limits)| told(node, limits, &holder, dir)) {
+        match answer.and_then(|(data, limits)| told(data, limits, &holder, dir)) {
             Some(told) => answers.told.push(told),
             None => answers.silent.push(holder.url),
         }
@@ -118,15 +73,20 @@ pub(crate) fn ask(dirs: &[PathBuf]) -> Answers {
     answers
 }
 
-async fn ask_one(url: &str) -> Result<(Node, Option<Limits>), Failed> {
+async fn ask_one(url: &str) -> Result<(Vec<DataResponse>, Option<Limits>), Failed> {
     let client = Client::builder(url).http1().env().build()?;
-    let node = serde_json::from_value(client.node().await?)?;
-    Ok((node, client.limits().await.ok().and_then(|limits| serde_json::from_value(limits).ok())))
+    let data = serde_json::from_value(client.node().await?["data"].clone())?;
+    Ok((data, client.limits().await.ok().and_then(|limits| serde_json::from_value(limits).ok())))
 }
 
-fn told(node: Node, limits: Option<Limits>, holder: &Holder, dir: &Path) -> Option<Told> {
-    let ours = |disk: &Disk| disk.dirs.contains(&holder.dir);
-    let data = node.data.into_iter().find(|data| data.disks.iter().any(ours))?;
+fn told(
+    all: Vec<DataResponse>,
+    limits: Option<Limits>,
+    holder: &Holder,
+    dir: &Path,
+) -> Option<Told> {
+    let ours = |disk: &DiskResponse| disk.dirs.contains(&holder.dir);
+    let data = all.into_iter().find(|data| data.disks.iter().any(ours))?;
     let disk = data.disks.into_iter().find(ours)?;
     let max_delay = limits.map(|limits| limits.slow.max_delay);
     let teller = Teller { url: holder.url.clone(), max_delay };
