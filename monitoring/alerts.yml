@@ -97,8 +97,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Messages of queue {{ $labels.queue }} wait for over 15 minutes, and ever longer"}
       - alert: PlimsollMessagesDie
-        # Brokers before 0.4.0 have only the second counter, which includes delay queues.
-        expr: (increase(plimsoll_messages_given_up_total[10m]) or increase(plimsoll_messages_dead_total[10m])) > 0
+        expr: increase(plimsoll_messages_given_up_total[10m]) > 0
         labels: {severity: warning}
         annotations: {summary: "Messages died in the last 10 minutes"}
       - alert: PlimsollManyDeadMessages

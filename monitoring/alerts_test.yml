@@ -143,16 +143,6 @@ tests:
             exp_annotations: {summary: "Messages of queue jobs wait for over 15 minutes, and ever longer"}
   - interval: 1m
     input_series:
-      - {series: 'plimsoll_messages_dead_total', values: '3x10 4x30'}
-    alert_rule_test:
-      - {alertname: PlimsollMessagesDie, eval_time: 10m, exp_alerts: []}
-      - alertname: PlimsollMessagesDie
-        eval_time: 12m
-        exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations: {summary: "Messages died in the last 10 minutes"}
-  - interval: 1m
-    input_series:
       - {series: 'plimsoll_messages_dead_total', values: '0+50x40'}
       - {series: 'plimsoll_messages_given_up_total', values: '0x10 1x30'}
       - {series: 'plimsoll_amqp_lost_publishes_total', values: '0x10 1x30'}

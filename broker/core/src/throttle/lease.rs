@@ -66,9 +66,6 @@ pub(crate) struct Response {
     pub(super) news: Vec<(QueueId, News)>,
     /// Throttles as all shards together have them, if they may have changed.
     pub(super) merged: Vec<Throttle>,
-    /// An earlier version needs all declarations each time.
-    #[serde(default)]
-    pub(super) takes_changes: bool,
 }
 
 /// A part of what a shard has delivered and held under one throttle.

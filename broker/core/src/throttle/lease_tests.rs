@@ -186,22 +186,22 @@ fn a_lender_that_has_the_rest_is_sent_only_the_queues_that_changed() {
     let [mut lender, mut next] = [1, 2].map(|term| Lender::new(term, ledger.emptied()));
     let (name, declared) = (QueueName::new("q").unwrap(), ledger.of_queue(QueueId(1)));
     // Gives how many queues were sent, and how many the lender then has.
-    let mut change = |lender: &mut Lender, queue, throttles: usize, takes_changes| {
+    let mut change = |lender: &mut Lender, queue, throttles: usize| {
         now += 10_000_000;
         ledger.declare(QueueId(queue), &name, declared[..throttles].to_vec());
         let request = ledger.lease_request(1, now).unwrap();
         let sent = serde_json::to_string(&request).unwrap().matches("\"q\"").count();
         lender.declare(&request);
-        let response = lender.lend(&request, now).map(|of| Response { takes_changes, ..of });
+        let response = lender.lend(&request, now);
         ledger.lease_response(request, response.as_ref(), now);
         (sent, lender.ledger.queues.len())
     };
-    assert_eq!(change(&mut lender, 9, 1, false), (2, 2));
-    assert_eq!(change(&mut lender, 17, 1, true), (3, 3), "after an earlier version");
-    assert_eq!(change(&mut lender, 25, 1, true), (1, 4));
-    assert_eq!(change(&mut lender, 9, 0, true), (0, 3));
-    assert_eq!(change(&mut next, 33, 1, true), (1, 0), "a new lender");
-    assert_eq!(change(&mut next, 41, 1, true), (5, 5));
+    assert_eq!(change(&mut lender, 9, 1), (2, 2));
+    assert_eq!(change(&mut lender, 17, 1), (1, 3));
+    assert_eq!(change(&mut lender, 25, 1), (1, 4));
+    assert_eq!(change(&mut lender, 9, 0), (0, 3));
+    assert_eq!(change(&mut next, 33, 1), (1, 0), "a new lender");
+    assert_eq!(change(&mut next, 41, 1), (5, 5));
 }
 
 /// One test, because a mistake is switched on for the whole process.

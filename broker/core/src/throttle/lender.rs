@@ -177,7 +177,7 @@ impl Lender {
 
     /// What the request's shard has not heard yet.
     fn news(&mut self, request: &Request) -> Response {
-        let mut response = Response { term: self.term, takes_changes: true, ..Response::default() };
+        let mut response = Response { term: self.term, ..Response::default() };
         let (mut gathering, mut merged) = (BTreeSet::new(), BTreeMap::new());
         for queue in self.shards.get(&request.shard).into_iter().flat_map(|(_, all)| all.keys()) {
             let ids = self.ledger.queues.get(queue).into_iter().flat_map(|of| &of.throttles);

@@ -66,7 +66,6 @@ pub(super) struct Lessee {
     pub(super) version: Version,
     /// What the lender has accepted.
     accepted: Option<Version>,
-    lender_takes_changes: bool,
     /// The queues whose declarations have changed since the last request.
     pub(super) changed: BTreeSet<QueueId>,
     /// It ignores lenders of earlier terms.
@@ -102,7 +101,7 @@ impl Lessee {
     /// The version that the lender has and the changes since, if those are all that it needs.
     pub(super) fn take_changes(&mut self) -> Option<(Version, BTreeSet<QueueId>)> {
         let changed = std::mem::take(&mut self.changed);
-        Some((self.accepted.filter(|_| self.lender_takes_changes)?, changed))
+        Some((self.accepted?, changed))
     }
 
     /// Its declarations have changed.
@@ -341,7 +340,6 @@ impl Lessee {
             return (Vec::new(), self.failed(request, now));
         };
         (self.accepted, self.failing_since) = (Some(request.version), None);
-        self.lender_takes_changes = response.takes_changes;
         let has_changed = was_cut_off || self.gathering != response.gathering;
         self.gathering.clone_from(&response.gathering);
         let deadline =
