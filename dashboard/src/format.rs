@@ -1,20 +1,8 @@
 //! Numbers and values as people read them.
 
+pub(crate) use plimsoll_broker_core::api::thousands as count;
 use serde::Serialize;
 use serde_json::Value;
-
-/// `12,345`.
-pub(crate) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + 6);
-    for (at, digit) in digits.char_indices() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
 
 /// `1 message`, `2 messages`.
 pub(crate) fn counted(number: u64, noun: &str) -> String {

@@ -6,6 +6,15 @@ use crate::name::QueueName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// How far the dead letters of a queue are. Those that can never move do not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Letters {
+    Moved,
+    Moving,
+    /// They cannot move for now.
+    Waiting,
+}
+
 /// Why a message is dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadReason {

@@ -16,6 +16,7 @@ mod jobs;
 mod label;
 pub(crate) mod merge_patch;
 mod message;
+mod number;
 mod queue;
 mod rates;
 mod running;
@@ -38,7 +39,7 @@ pub use band::{Band, Turn};
 pub(crate) use by_queue::{ByQueue, IdHasher};
 use bytes::Bytes;
 pub use dead::DeadFilter;
-pub use dead::{DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Stay};
+pub use dead::{DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Letters, Moved, Stay};
 pub use fault::{Fault, FaultKind, Full};
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
@@ -49,6 +50,7 @@ pub use jobs::{
 pub use label::Label;
 pub(crate) use label::label;
 pub use message::{Cancelled, MessageState, MessageView};
+pub use number::thousands;
 pub use queue::{
     Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, Ignored,
     OrderingKeyMissing, Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView,

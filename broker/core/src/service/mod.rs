@@ -77,7 +77,7 @@ pub use lists::Selection;
 pub use lobby::Seat;
 pub use login::{Address, Credentials};
 pub use messages::{Charged, Purge, Redrive};
-pub use metrics::escaped as metric_label;
+pub use metrics::Text as MetricsText;
 pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
 pub use queue::{IfMatch, QueueReport};

@@ -17,12 +17,18 @@ use crate::task::spawn_blocking;
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
-#[derive(Debug, Default)]
-struct Text(String);
+/// A response. The names of its metrics begin with the second field.
+#[derive(Debug)]
+pub struct Text(pub String, pub &'static str);
+
+impl Default for Text {
+    fn default() -> Self {
+        Self(String::new(), "plimsoll")
+    }
+}
 
 /// A label's value. The format has no escape for other control characters than a newline, so they are spelled out, as `\u{1b}`.
-#[must_use]
-pub fn escaped(value: &str) -> String {
+fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for character in value.chars() {
         match character {
@@ -38,16 +44,17 @@ pub fn escaped(value: &str) -> String {
 }
 
 impl Text {
-    fn family(&mut self, name: &str, kind: &str, help: &str) {
+    pub fn family(&mut self, name: &str, kind: &str, help: &str) {
+        let Self(text, prefix) = self;
         // Writing to a string does not fail.
-        let _ = write!(self.0, "# HELP plimsoll_{name} {help}\n# TYPE plimsoll_{name} {kind}\n");
+        let _ = write!(text, "# HELP {prefix}_{name} {help}\n# TYPE {prefix}_{name} {kind}\n");
     }
 
-    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels = labels.iter().map(|(label, value)| format!("{label}=\"{}\"", escaped(value)));
         let labels = labels.collect::<Vec<_>>().join(",");
         let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-        let _ = writeln!(self.0, "plimsoll_{name}{labels} {value}");
+        let _ = writeln!(self.0, "{}_{name}{labels} {value}", self.1);
     }
 
     fn single(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
@@ -82,7 +89,7 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
         cluster::write(&mut text, service, cluster).await;
     }
     amqp::write(&mut text, service);
-    process::write(&mut text, &service.usage().await);
+    text.0 += &process::text(&service.usage().await);
     process::write_allocator(&mut text).await;
     text.single(
         "http_connections",

@@ -4,9 +4,9 @@ use super::Text;
 use crate::machine::Usage;
 use crate::task::spawn_blocking;
 use plimsoll::fs::allocator_bytes;
-use std::fmt::Write;
 
-pub(super) fn write(text: &mut Text, usage: &Usage) {
+pub(super) fn text(usage: &Usage) -> String {
+    let mut text = Text(String::new(), "process");
     let (cpu, number) = (usage.own_cpu_time, |value: Option<u64>| value.map(|value| value as f64));
     for (name, kind, help, value) in [
         ("cpu_seconds_total", "counter", "Processor time used.", cpu.map(|of| of.as_secs_f64())),
@@ -15,10 +15,9 @@ pub(super) fn write(text: &mut Text, usage: &Usage) {
         ("max_fds", "gauge", "The limit of file descriptors.", number(usage.open_files_max)),
         ("start_time_seconds", "gauge", "When it started, Unix time.", number(usage.started)),
     ] {
-        let Some(value) = value else { continue };
-        let name = format!("process_{name}");
-        let _ = writeln!(text.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+        value.inspect(|value| text.single(name, kind, help, value));
     }
+    text.0
 }
 
 pub(super) async fn write_allocator(text: &mut Text) {

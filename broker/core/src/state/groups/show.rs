@@ -2,20 +2,12 @@
 
 use super::{Follower, Group, Mark};
 use crate::api::group::{COUNTS, Keep, is_role, unknown_counts};
-use crate::api::{Seq, StoredMessage, Waits};
+use crate::api::{Seq, StoredMessage, Waits, thousands};
 use crate::state::{Phase, Queue};
 use serde_json::{Value, json};
 
 /// How many groups `explain` names.
 const NAMED: usize = 3;
-
-/// No count here reaches a million.
-fn thousands(count: usize) -> String {
-    match count / 1_000 {
-        0 => count.to_string(),
-        high => format!("{high},{:03}", count % 1_000),
-    }
-}
 
 fn counts_of(group: &Group) -> Value {
     let [acked, failed] = [Mark::Acked, Mark::Failed].map(|of| group.count(of));
@@ -64,11 +56,11 @@ impl Queue {
     /// What a follower waits for.
     pub(crate) fn group_waits(&self, id: Seq) -> Option<Waits> {
         let group = self.group(id).filter(|_| self.is_waiting_follower(id))?;
-        let [undone, size] = [group.undone(), group.of.size].map(thousands);
+        let [undone, size] = [group.undone(), group.of.size].map(|count| thousands(count as u64));
         let mut parts = vec![format!("message {id} waits for {undone} of {size} in its group")];
         for (mark, what) in [(Mark::Failed, "failed"), (Mark::Absent, "not published yet")] {
             let count = group.count(mark);
-            parts.extend((count > 0).then(|| format!("{} {what}", thousands(count))));
+            parts.extend((count > 0).then(|| format!("{} {what}", thousands(count as u64))));
         }
         if let Keep::Parent(seq) = group.of.keep
             && group.lacks_members()
@@ -88,7 +80,7 @@ impl Queue {
         if let more @ 1.. = ids.count() {
             all.push(Waits::new(
                 "group",
-                format!("{} groups wait in all", thousands(NAMED + more)),
+                format!("{} groups wait in all", thousands((NAMED + more) as u64)),
             ));
         }
         all

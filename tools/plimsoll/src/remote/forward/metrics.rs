@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use std::fmt::Write;
+use plimsoll_broker_core::service::MetricsText;
 use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -69,38 +69,15 @@ impl Metrics {
     }
 
     pub(super) fn text(&self, queue: &str, remaining: Option<u64>, failures: u32) -> String {
-        let queue = plimsoll_broker_core::service::metric_label(queue);
-        let results = ["done", "held", "failed", "rejected"].map(|of| format!(",result=\"{of}\""));
-        let one = |value: Option<u64>| {
-            value.into_iter().map(|of| (String::new(), of)).collect::<Vec<_>>()
-        };
-        let mut text = String::new();
-        for (name, kind, help, samples) in [
-            (
-                "target_remaining",
-                "gauge",
-                "Calls left of the target's tightest budget.",
-                one(remaining),
-            ),
-            (
-                "target_failures",
-                "gauge",
-                "Calls that have failed since the last success.",
-                one(Some(failures.into())),
-            ),
-            (
-                "deliveries_total",
-                "counter",
-                "Deliveries by result.",
-                results.into_iter().zip(self.deliveries).collect(),
-            ),
-        ] {
-            let name = format!("plimsoll_forward_{name}");
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            for (labels, value) in samples {
-                let _ = writeln!(text, "{name}{{queue=\"{queue}\"{labels}}} {value}");
-            }
+        let (mut text, queue) = (MetricsText(String::new(), "plimsoll_forward"), ("queue", queue));
+        text.family("target_remaining", "gauge", "Calls left of the target's tightest budget.");
+        remaining.inspect(|calls| text.sample("target_remaining", &[queue], calls));
+        text.family("target_failures", "gauge", "Calls that have failed since the last success.");
+        text.sample("target_failures", &[queue], failures);
+        text.family("deliveries_total", "counter", "Deliveries by result.");
+        for (result, count) in ["done", "held", "failed", "rejected"].iter().zip(self.deliveries) {
+            text.sample("deliveries_total", &[queue, ("result", result)], count);
         }
-        text
+        text.0
     }
 }
