@@ -4,13 +4,13 @@
 //! then asks all nodes for the mark. So at least one sees the other.
 
 use crate::arguments::Asked;
-use crate::dead_letters::{DeadLetters, Letters};
+use crate::dead_letters::DeadLetters;
 use crate::exception::{is_no_queue, is_passing};
 use crate::marks::{Mark, Marked};
 use crate::nodes::{Question, Usage};
 use crate::queues::{POLL, Place, Queues, Site};
 use futures_util::future::join_all;
-use plimsoll_broker_core::api::Fault;
+use plimsoll_broker_core::api::{Fault, Letters};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Host, QueueFlags};
 use plimsoll_broker_core::service::{Dropped, Error};
@@ -153,9 +153,6 @@ impl Lifetimes {
     /// A queue was declared or used. The time until it expires begins again.
     pub(crate) fn touch(self: &Arc<Self>, name: &QueueName) {
         let Some(flags) = self.queues.flags(name) else { return };
-        if Asked(&flags).dead_letters().is_some() {
-            self.dead_letters.watch();
-        }
         if let Some(after) = Asked(&flags).expires() {
             self.queues.set_expiry(name, Arc::clone(self).expire(name.clone(), after));
         }
@@ -216,9 +213,7 @@ impl Lifetimes {
         self.queues.drop_replaced();
         let all = self.queues.service.topology(|topology| {
             let read = |(name, flags): (&QueueName, &QueueFlags)| {
-                let has_work =
-                    Asked(flags).expires().is_some() || Asked(flags).dead_letters().is_some();
-                (has_work || flags.exclusive || flags.in_memory)
+                (Asked(flags).expires().is_some() || flags.exclusive || flags.in_memory)
                     .then(|| (name.clone(), flags.host, flags.exclusive))
             };
             Vec::from_iter(topology.queues().filter_map(read))

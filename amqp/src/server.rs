@@ -1,6 +1,7 @@
 //! Accepts connections, and follows the cluster.
 
 use crate::connection;
+use crate::dead_letters::DeadLetters;
 use crate::exception::FORCED;
 use crate::handshake::Accepted;
 use crate::link::Shared;
@@ -70,7 +71,10 @@ impl Server {
         let ports = listeners.iter().map(|of| (of.address.port(), of.tls.clone()));
         service.set_amqp_ports(ports.collect());
         let shared = Arc::new(Shared::new(service, !listeners.is_empty()));
-        service.set_amqp(Arc::<Shared>::downgrade(&shared));
+        service.set_amqp(
+            Arc::<Shared>::downgrade(&shared),
+            Arc::<DeadLetters>::downgrade(&shared.dead_letters),
+        );
         if shared.queues.node.is_none() {
             shared.lifetimes.adopt();
         } else {
@@ -114,9 +118,9 @@ impl Server {
 
 /// Follows the cluster until the server stops.
 async fn follow(shared: &Shared) {
-    let Shared { queues, dead_letters, lifetimes, links, .. } = shared;
+    let Shared { queues, lifetimes, links, .. } = shared;
     let service = &queues.service;
-    let (mut seen, mut led, mut cut_off) = (None, Vec::new(), Duration::ZERO);
+    let (mut seen, mut cut_off) = (None, Duration::ZERO);
     for round in (1..=ALL_EVERY).cycle() {
         sleep(ROUND).await;
         if let Err(error) = service.check_ready() {
@@ -133,10 +137,6 @@ async fn follow(shared: &Shared) {
         if round == ALL_EVERY || seen.as_ref() != Some(&now) {
             lifetimes.adopt();
         }
-        if now.2.iter().any(|shard| !led.contains(shard)) {
-            dead_letters.wake_all();
-        }
-        led.clone_from(&now.2);
         seen = Some(now);
         if round == ALL_EVERY {
             // Their last consumer may have ended with its node.

@@ -2,7 +2,6 @@
 
 use super::{Channel, RETRY_MAX};
 use crate::arguments::{Asked, LETTER_PAYER, LETTER_PREFIX, arguments};
-use crate::dead_letters::Letters;
 use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
@@ -11,7 +10,7 @@ use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
-use plimsoll_broker_core::api::{FaultKind, Ignored, Overflow};
+use plimsoll_broker_core::api::{FaultKind, Ignored, Letters, Overflow};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,

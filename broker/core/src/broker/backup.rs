@@ -9,7 +9,7 @@ use crate::backup::{End, Failed};
 use crate::logs;
 use crate::name::QueueName;
 pub(crate) use crate::owner::Bookmark;
-use crate::owner::{BackupStep, Command, Listed, Pins};
+use crate::owner::{Command, Listed, Pins};
 use crate::task::{Boxed, boxed, spawn};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -223,8 +223,8 @@ async fn watch(inner: Weak<Inner>, id: String) {
 pub(super) async fn step<T>(
     broker: &Broker,
     queue: &Listed,
-    step: impl FnOnce(crate::owner::ReplyTo<T>) -> BackupStep,
+    step: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
 ) -> Result<T, Fault> {
-    let asked = super::owners::ask(&queue.owner, |answer| Command::Backup(queue.id, step(answer)));
+    let asked = super::owners::ask(&queue.owner, |answer| step(queue.id, answer));
     in_time(broker.inner.options.answer_max, asked).await
 }

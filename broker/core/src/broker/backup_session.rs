@@ -10,7 +10,7 @@ use crate::api::{Fault, QueueId};
 use crate::backup::{self, CHUNK, Failed};
 use crate::bounds;
 use crate::name::QueueName;
-use crate::owner::{BackupStep, Bookmark, Cut, Listed, Pins, Saved, elsewhere};
+use crate::owner::{Bookmark, Command, Cut, Listed, Pins, Saved, elsewhere};
 use crate::task::spawn_blocking;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -192,7 +192,7 @@ impl Session {
             self.advance(id, &cut, &at);
             let logs = match logs.filter(|logs| !logs.store().is_deposed()) {
                 Some(logs) => logs,
-                None => step(broker, &listed, BackupStep::Open)
+                None => step(broker, &listed, Command::open_logs)
                     .await
                     .map_err(|why| failed_in(&name, why))?,
             };
@@ -231,7 +231,7 @@ async fn pin(
     let mover = broker.inner.transfers.mover(Arc::clone(queue));
     let transfers = in_time(broker.inner.options.answer_max, mover.hold()).await?;
     let pin = Arc::clone(pins.lock().entry(queue.id).or_default());
-    Ok((step(broker, queue, |answer| BackupStep::Pin(pin, answer)).await?, transfers))
+    Ok((step(broker, queue, |id, answer| Command::pin(id, pin, answer)).await?, transfers))
 }
 
 async fn cut(
@@ -240,6 +240,6 @@ async fn cut(
     begun: Box<Cut>,
 ) -> Result<Option<(QueueId, Saved)>, Failed> {
     let name = begun.record.name.clone();
-    let saved = step(broker, &queue, |answer| BackupStep::Cut(begun, answer)).await;
+    let saved = step(broker, &queue, |id, answer| Command::cut(id, begun, answer)).await;
     unless_deleted(broker, (queue.id, &name), saved.map(|saved| (queue.id, saved)))
 }

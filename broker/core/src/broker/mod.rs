@@ -40,7 +40,7 @@ mod webhook;
 
 pub(crate) use crate::audit::Actor;
 pub(crate) use crate::owner::{Credit, Held, Shown};
-pub use crate::owner::{Handoff, Received, ShardLog};
+pub use crate::owner::{Exchange, Exchanges, Handoff, Received, ShardLog};
 pub use cluster::parse_question;
 
 pub(crate) use catalogue::RoutingError;
@@ -576,12 +576,10 @@ impl Broker {
     /// Queues whose dead letters wait, why, and since when in Unix milliseconds. Reads memory only and never waits.
     #[must_use]
     pub fn waiting_letters(&self) -> Vec<(QueueName, String, u64)> {
-        let queues =
-            self.inner.registry.with_letters().into_iter().chain(self.declared_over_amqp());
         let waits = |(name, queue): (QueueName, Arc<Listed>)| {
             queue.letters.waits().map(|(since, why)| (name, why, since))
         };
-        queues.filter_map(waits).collect()
+        self.inner.registry.with_letters().into_iter().filter_map(waits).collect()
     }
 
     /// Who received lately: at most 1,000, the latest first.

@@ -9,7 +9,7 @@ use crate::catalogue::{self, Admin, QueueMeta};
 use crate::logs::SHARDS;
 use crate::name::QueueName;
 use crate::outcome::Entry;
-use crate::owner::{BackupStep, Batch};
+use crate::owner::{Batch, Command};
 use crate::reserve::Class;
 use crate::task::{Boxed, boxed};
 use crate::tree::CollectTree;
@@ -219,7 +219,7 @@ impl Broker {
                 "a message can have priority {priority} only when all nodes of the cluster are upgraded"
             )));
         }
-        let store = |answer| BackupStep::Restore(backup.clone(), Box::new(batch.clone()), answer);
+        let store = |queue, answer| Command::restore(queue, backup.clone(), batch.clone(), answer);
         let stored = async {
             while !super::backup::step(self, &listed, store).await? {
                 tokio::time::sleep(Duration::from_millis(2)).await;

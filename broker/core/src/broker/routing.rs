@@ -1,14 +1,12 @@
 //! Exchanges and bindings, as the broker's callers see them.
 
 use super::{Broker, RoutingError, detached, in_time};
-use crate::api::Fault;
+use crate::api::{Letters, Seq};
 use crate::name::QueueName;
-use crate::owner::Listed;
 use crate::routing::{Change, Host, Topology};
 use crate::task::{Boxed, boxed, spawn};
 use parking_lot::RwLockReadGuard;
 use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
 
 impl Broker {
     pub(crate) fn registry(&self) -> &crate::owner::Registry {
@@ -46,26 +44,12 @@ impl Broker {
         })
     }
 
-    /// The stored queues that may have a dead-letter exchange in place of a dead-letter queue.
-    pub(super) fn declared_over_amqp(&self) -> Vec<(QueueName, Arc<Listed>)> {
-        let names = Vec::from_iter(self.topology().queues().map(|(name, _)| name.clone()));
-        let found = names
-            .into_iter()
-            .filter_map(|of| Some((of.clone(), self.inner.registry.find(&of).ok()?)));
-        found.filter(|(_, queue)| queue.letters.to().is_none()).collect()
-    }
-
-    pub(crate) async fn lock_letters(
-        &self,
-        name: &QueueName,
-    ) -> Result<OwnedMutexGuard<()>, Fault> {
-        Ok(Arc::clone(&self.inner.registry.find(name)?.letters.mover).lock_owned().await)
-    }
-
-    pub(crate) fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {
-        if let Ok(queue) = self.inner.registry.find(name) {
-            queue.letters.wait(why, self.inner.time.wall_ms());
-        }
+    /// Moves a queue's dead letters from this message on. Goes on when the caller leaves.
+    pub(crate) async fn move_letters(&self, name: &QueueName, from: Seq) -> Letters {
+        let Ok(queue) = self.inner.registry.find(name) else { return Letters::Moved };
+        queue.letters.note_death(from);
+        let mut mover = self.inner.transfers.mover(queue);
+        spawn(async move { mover.run().await }).await.unwrap_or(Letters::Waiting)
     }
 
     /// Forgets a queue in memory, with its bindings.

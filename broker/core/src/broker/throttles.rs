@@ -9,7 +9,7 @@ use crate::api::{
 };
 use crate::audit::counted;
 use crate::name::QueueName;
-use crate::owner::{Command, Handle, Select, ShardCommand, ThrottleCommand, Waiting};
+use crate::owner::{Command, Handle, Select, Waiting};
 use crate::throttle::{ByHash, Ledger};
 use crate::tree::CollectTree;
 use futures_util::future::join_all;
@@ -41,10 +41,7 @@ impl Broker {
         declaration: Declaration,
     ) -> Result<Vec<ActiveThrottle>, Fault> {
         self.claim(name, &declaration).await?;
-        self.ask(name, |queue, answer| {
-            Command::Throttle(queue, ThrottleCommand::Declare(declaration, answer))
-        })
-        .await
+        self.ask(name, |queue, answer| Command::declare_throttles(queue, declaration, answer)).await
     }
 
     /// Declares a set, and receives. The set does not lapse while this waits.
@@ -100,7 +97,7 @@ impl Broker {
                 owners.push(listed.owner.clone());
             }
         }
-        let hold = |answer| Command::Shard(ShardCommand::Hold(bucket, time, answer));
+        let hold = |answer| Command::replace_hold(bucket, time, answer);
         let asked =
             owners.iter().map(|of| in_time(self.inner.options.answer_max, owners::ask(of, hold)));
         join_all(asked).await.into_iter().collect()
@@ -111,8 +108,7 @@ impl Broker {
     /// # Errors
     /// No such queue.
     pub async fn queue_throttles(&self, name: &QueueName) -> Result<QueueThrottles, Fault> {
-        self.look(name, |queue, answer| Command::Throttle(queue, ThrottleCommand::View(answer)))
-            .await
+        self.look(name, Command::throttles).await
     }
 
     /// The declared throttles, by name. Reads memory only.
@@ -273,9 +269,7 @@ impl Broker {
         select: Select,
     ) -> Result<Vec<Waiting>, Fault> {
         let asked = queues.iter().map(|name| {
-            self.look(name, |queue, answer| {
-                Command::Throttle(queue, ThrottleCommand::Waiting(select.clone(), answer))
-            })
+            self.look(name, |queue, answer| Command::Waiting(queue, select.clone(), answer))
         });
         Ok(of_living(join_all(asked).await)?.into_iter().flatten().collect())
     }

@@ -26,19 +26,19 @@ mod timetable;
 
 pub(crate) use backup::{lost, mend_events, pad_logs, salvage};
 pub(crate) use command::{
-    BackupStep, Batch, Bookmark, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held,
-    Inbox, Movable, Notes, Pins, ReplyTo, Report, Saved, Select, ShardCommand, Step, Taken,
-    ThrottleCommand, Waiting, Which, Wish, elsewhere, stopping,
+    Batch, Bookmark, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held, Inbox,
+    Movable, Notes, Pins, ReplyTo, Report, Saved, Select, Step, Taken, Waiting, Which, Wish,
+    elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
 pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
-pub use shard::ShardLog;
 pub(crate) use shard::{
     Blocked, LargeMessages, Layout, Listed, MOVERS, Registry, STOP_MAX, Shared, VolumeSize,
     check_room, check_size,
 };
+pub use shard::{Exchange, Exchanges, ShardLog};
 
 use crate::bounds;
 use crate::task::{on_other_thread, spawn};

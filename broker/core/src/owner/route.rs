@@ -1,8 +1,6 @@
 //! Hands each command, and all work that has ended, to its part.
 
-use super::command::{
-    Command, Credit, HandoffOutcome, Notes, Received, ReplyTo, ShardCommand, ThrottleCommand,
-};
+use super::command::{Command, Credit, HandoffOutcome, Notes, Received, ReplyTo};
 use super::load::{self, Opened};
 use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
@@ -88,7 +86,7 @@ impl Owner {
             Command::PurgeDead(queue, ..)
             | Command::RemoveMoved(queue, ..)
             | Command::Redrive(queue, ..) => (queue, |of| of.counts().dead),
-            Command::Throttle(queue, ThrottleCommand::Waiting(..)) => {
+            Command::Waiting(queue, ..) => {
                 (queue, |of| if of.has_throttles() { of.counts().ready } else { 0 })
             }
             _ => return 0,
@@ -138,11 +136,14 @@ impl Owner {
                     self.command(publish);
                 }
             }
-            Command::Throttle(queue, command) => self.throttle(queue, command),
+            Command::Waiting(queue, _, answer) if !shard.queues.contains_key(&queue) => {
+                drop(answer.send(Err(shard.no_queue(queue))))
+            }
+            Command::Waiting(queue, select, answer) => {
+                deliveries.show_waiting(shard, queue, &select, answer)
+            }
             Command::Task(task) => (task.run)(Ok(self)),
-            Command::Shard(command) => self.shared_throttles(command),
             Command::Schedule(queue, command) => self.timetables.command(shard, queue, command),
-            Command::Backup(queue, step) => backup::step(shard, deliveries, queue, step),
         }
     }
 
@@ -171,47 +172,6 @@ impl Owner {
         // That looks at all who wait, and a tick does it for the others.
         if is_immediate {
             deliveries.end_waits(shard, queue, now);
-        }
-    }
-
-    fn throttle(&mut self, queue: QueueId, command: ThrottleCommand) {
-        let Self { shard, publishes, deliveries, .. } = self;
-        if !shard.queues.contains_key(&queue) {
-            return command.refuse(shard.no_queue(queue));
-        }
-        match command {
-            ThrottleCommand::Declare(declaration, answer) => {
-                let declared = deliveries.declare_set(shard, queue, &declaration);
-                let active = shard.shared.grantor.ledger().of_queue(queue);
-                shard.answer_when_durable(answer, declared.map(|()| active));
-                publishes.dispatch(shard, deliveries, queue);
-            }
-            ThrottleCommand::View(answer) => {
-                drop(answer.send(Ok(deliveries.throttles_view(shard, queue))))
-            }
-            ThrottleCommand::Waiting(select, answer) => {
-                deliveries.show_waiting(shard, queue, &select, answer)
-            }
-        }
-    }
-
-    fn shared_throttles(&mut self, command: ShardCommand) {
-        let Self { shard, publishes, deliveries, .. } = self;
-        match command {
-            ShardCommand::Leased(queues) => {
-                for queue in queues {
-                    publishes.dispatch(shard, deliveries, queue);
-                    deliveries.end_waits(shard, queue, shard.time.elapsed());
-                }
-            }
-            ShardCommand::Counts(name, from, lender, answer) => {
-                let counts = deliveries.counts(shard, &name, from, lender);
-                shard.answer_when_durable(answer, counts);
-            }
-            ShardCommand::Hold(bucket, time, answer) => {
-                let held = deliveries.replace_hold(shard, bucket, time);
-                shard.answer_when_durable(answer, held);
-            }
         }
     }
 

@@ -1,15 +1,19 @@
 //! The operations that are [tasks](Task). Each says here which queue it works on, what it may take of the reserve, and what it does.
 
-use super::command::{Command, Credit, Expected, Leased, ReplyTo, Report, Task};
+use super::command::{
+    Batch, Command, Credit, Cut, Expected, Leased, Pin, Records, ReplyTo, Report, Saved, Task,
+};
 use super::deliver::{self, FollowUp};
-use super::{Owner, observe, publish, reclaim};
+use super::{Owner, backup, observe, publish, reclaim};
 use crate::api::{
-    Balance, Consumer, Explained, Hold, Ignored, Paused, QueueId, QueueView, Reconcile, Running,
-    Seq, Settled, StoredMessage, Worker,
+    ActiveThrottle, Balance, Consumer, Declaration, Explained, Hold, Ignored, Paused, QueueId,
+    QueueThrottles, QueueView, Reconcile, Running, Seq, Settled, StoredMessage, Worker,
 };
 use crate::dedup::Publisher;
+use crate::event::BucketId;
 use crate::name::ConsumerName;
 use crate::reserve::Class;
+use crate::throttle::Counts;
 use plimsoll::Offset;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -230,6 +234,102 @@ impl Command {
     pub(crate) fn overdue(answer: ReplyTo<Vec<(Offset, Expected)>>) -> Self {
         task(None, answer, |Owner { shard, dead_letters, .. }, answer| {
             drop(answer.send(Ok(dead_letters.overdue_arrivals(shard))));
+        })
+    }
+}
+
+/// Throttles.
+impl Command {
+    /// It is admitted where it is known what it writes.
+    pub(crate) fn declare_throttles(
+        queue: QueueId,
+        declaration: Declaration,
+        answer: ReplyTo<Vec<ActiveThrottle>>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, publishes, deliveries, .. }, answer| {
+            if !shard.queues.contains_key(&queue) {
+                return drop(answer.send(Err(shard.no_queue(queue))));
+            }
+            let declared = deliveries.declare_set(shard, queue, &declaration);
+            let active = shard.shared.grantor.ledger().of_queue(queue);
+            shard.answer_when_durable(answer, declared.map(|()| active));
+            publishes.dispatch(shard, deliveries, queue);
+        })
+    }
+
+    pub(crate) fn throttles(queue: QueueId, answer: ReplyTo<QueueThrottles>) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            let view =
+                shard.queues.contains_key(&queue).then(|| deliveries.throttles_view(shard, queue));
+            drop(answer.send(view.ok_or_else(|| shard.no_queue(queue))));
+        })
+    }
+
+    /// The lender has answered for these queues.
+    pub(crate) fn leased(queues: Vec<QueueId>) -> Self {
+        let (unheard, _) = tokio::sync::oneshot::channel();
+        task::<()>(None, unheard, |Owner { shard, publishes, deliveries, .. }, _| {
+            for queue in queues {
+                publishes.dispatch(shard, deliveries, queue);
+                deliveries.end_waits(shard, queue, shard.time.elapsed());
+            }
+        })
+    }
+
+    /// What counts under a throttle, from a bucket on; with a term, for the lender of that term.
+    pub(crate) fn counts(
+        name: String,
+        from: u64,
+        term: Option<u64>,
+        answer: ReplyTo<Counts>,
+    ) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            let counts = deliveries.counts(shard, &name, from, term);
+            shard.answer_when_durable(answer, counts);
+        })
+    }
+
+    pub(crate) fn replace_hold(bucket: BucketId, time: Duration, answer: ReplyTo<()>) -> Self {
+        task_of_class(Class::Bookkeeping, None, answer, move |owner, answer| {
+            let held = owner.deliveries.replace_hold(&mut owner.shard, bucket, time);
+            owner.shard.answer_when_durable(answer, held);
+        })
+    }
+}
+
+/// Backups.
+impl Command {
+    /// Copies the queue's state, and frees nothing that it names or that comes later. Answered when that state is durable.
+    pub(crate) fn pin(queue: QueueId, pin: Arc<Pin>, answer: ReplyTo<Box<Cut>>) -> Self {
+        task(None, answer, move |Owner { shard, .. }, answer| {
+            let cut = backup::pin(shard, queue, &pin);
+            shard.answer_when_durable(answer, cut);
+        })
+    }
+
+    /// Adds to that copy where the queue's logs end.
+    pub(crate) fn cut(queue: QueueId, cut: Box<Cut>, answer: ReplyTo<Saved>) -> Self {
+        task(None, answer, move |owner, answer| {
+            drop(answer.send(backup::cut(&owner.shard, queue, *cut)))
+        })
+    }
+
+    /// Gives the logs, for a cut that an earlier leader has made.
+    pub(crate) fn open_logs(queue: QueueId, answer: ReplyTo<Arc<dyn Records>>) -> Self {
+        task(None, answer, move |owner, answer| {
+            drop(answer.send(backup::open(&owner.shard, queue)))
+        })
+    }
+
+    /// Stores a part of the backup with this name. Answered with `false` while its log cannot take it yet.
+    pub(crate) fn restore(
+        queue: QueueId,
+        name: String,
+        batch: Batch,
+        answer: ReplyTo<bool>,
+    ) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            backup::store(shard, deliveries, queue, &name, batch, answer);
         })
     }
 }

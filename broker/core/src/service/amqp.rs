@@ -3,6 +3,7 @@
 use super::methods;
 use super::{Caller, Error, Operation, Service};
 use crate::api::{AttentionItem, NewMessage};
+use crate::broker::Exchanges;
 use crate::name::QueueName;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -100,7 +101,8 @@ impl Service {
     }
 
     /// Only the first call counts.
-    pub fn set_amqp(&self, server: Weak<dyn Amqp>) {
+    pub fn set_amqp(&self, server: Weak<dyn Amqp>, exchanges: Weak<dyn Exchanges>) {
+        let _ = self.broker.registry().exchanges.set(exchanges);
         let _ = self.amqp.set(server);
     }
 

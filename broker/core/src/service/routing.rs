@@ -2,7 +2,7 @@
 
 use super::{Caller, Error, Operation, Service, rights};
 use crate::access::Secret;
-use crate::api::Seq;
+use crate::api::{Letters, Seq};
 use crate::broker::RoutingError;
 use crate::name::QueueName;
 use crate::rates::Charge;
@@ -10,7 +10,6 @@ use crate::routing::{Change, Destination, Host, Routing, Topology};
 use crate::share::Who;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
 
 /// Why a change of exchanges or bindings was not made.
 #[derive(Debug)]
@@ -51,18 +50,9 @@ impl Service {
         self.broker.forget_queue(name, host);
     }
 
-    /// Whoever moves dead letters out of a queue holds this from the first copy until the originals are removed. A backup waits for it,
-    /// and so saves each letter once.
-    ///
-    /// # Errors
-    /// There is no such queue.
-    pub async fn lock_letters(&self, name: &QueueName) -> Result<OwnedMutexGuard<()>, Error> {
-        Ok(self.broker.lock_letters(name).await?)
-    }
-
-    /// Says why dead messages of a queue do not reach their exchange, or that they do. Explanations and alerts show it.
-    pub fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {
-        self.broker.note_letters_wait(name, why);
+    /// Moves a queue's dead letters from this message on, until none is left or the rest has to wait.
+    pub async fn move_letters(&self, name: &QueueName, from: Seq) -> Letters {
+        self.broker.move_letters(name, from).await
     }
 
     /// Charges an [account](Caller::account_name) for a message that the broker is about to publish. None without rates.

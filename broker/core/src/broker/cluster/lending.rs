@@ -9,7 +9,7 @@ use crate::broker::{Broker, Inner};
 use crate::event::BucketId;
 use crate::logs::SHARDS;
 use crate::name::QueueName;
-use crate::owner::{self, Command, Select, ShardCommand};
+use crate::owner::{self, Command, Select};
 use crate::rpc::{Lane, Method, Packet, Responder};
 use crate::task::{Boxed, boxed};
 use crate::throttle::{Counts, Lender, Request, Response};
@@ -337,8 +337,7 @@ impl Cluster {
                     ask::Bucket::reply(view)
                 }
                 Question::Counts(name, from, term) => {
-                    let command =
-                        |to| Command::Shard(ShardCommand::Counts(name.clone(), from, term, to));
+                    let command = |to| Command::counts(name.clone(), from, term, to);
                     let mut counts = ask(owner, command).await?;
                     for _ in 1..DRAIN_TRIES {
                         if counts.is_open() {
@@ -349,7 +348,7 @@ impl Cluster {
                     ask::Counts::reply(counts)
                 }
                 Question::Hold(bucket, time) => ask::Hold::reply(
-                    ask(owner, |to| Command::Shard(ShardCommand::Hold(bucket, time, to))).await?,
+                    ask(owner, |to| Command::replace_hold(bucket, time, to)).await?,
                 ),
                 Question::Waiting(queues, select) => ask::Waiting::reply(
                     Broker { inner: Arc::clone(inner) }.waiting_here(&queues, select).await?,
@@ -418,7 +417,7 @@ pub(super) async fn lease(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8) {
         let queues = inner.grantor.ledger().lease_response(request, response.as_ref(), now);
         if !queues.is_empty() {
             // An owner that is too busy for this finds the news at its next tick.
-            let _ = owner.commands.try_send(Command::Shard(ShardCommand::Leased(queues)));
+            let _ = owner.commands.try_send(Command::leased(queues));
         }
         // The lender may be this node, and then nothing above has waited.
         tokio::task::yield_now().await;

@@ -4,13 +4,15 @@
 //! leaves exactly one copy: after a start the copy is looked for after the recorded end of the other queue, and is published only if
 //! it is not there. A transfer that fails is retried, and its error is reported meanwhile. In a cluster a
 //! [`Courier`] asks the owner of another shard.
+//!
+//! The same task hands dead letters to a queue's [`Exchange`](crate::owner::Exchange), if it has one in place of a dead-letter queue.
 
 mod back;
 
 pub(super) use back::Redrive;
 
 use super::owners::ask;
-use crate::api::{Fault, NewMessage, QueueId, Seq, Waits};
+use crate::api::{Fault, Letters, NewMessage, QueueId, Seq, Waits};
 use crate::boot::Time;
 use crate::event::DeliveryId;
 use crate::name::QueueName;
@@ -18,10 +20,12 @@ use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Tak
 use crate::state::Transfer;
 use crate::task::{Boxed, spawn};
 use std::collections::{BTreeMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::time::sleep;
 
 /// How often queues with dead letters are looked for.
 const EVERY: Duration = Duration::from_secs(1);
@@ -88,38 +92,44 @@ impl Transfers {
 
 /// Each queue has a task of its own: one whose disk hangs holds up no other.
 async fn watch(context: Context) {
-    let mut tasks = JoinSet::new();
+    let (registry, mut tasks, mut poll) = (&context.registry, JoinSet::new(), pin!(sleep(EVERY)));
     let mut at_work: BTreeMap<QueueId, AbortHandle> = BTreeMap::new();
+    let with_letters = || registry.with_letters().into_iter().map(|(_, queue)| queue).collect();
+    let mut due: Vec<Arc<Listed>> = with_letters();
     loop {
-        at_work.retain(|_, task| !task.is_finished());
-        while tasks.try_join_next().is_some() {}
-        for (_, queue) in context.registry.with_letters() {
-            let way = || Mover::new(context.clone(), queue.clone());
-            at_work.entry(queue.id).or_insert_with(|| tasks.spawn(transfer(way())));
+        for queue in due {
+            if at_work.get(&queue.id).is_none_or(AbortHandle::is_finished) {
+                at_work.insert(queue.id, tasks.spawn(transfer(Mover::new(context.clone(), queue))));
+            }
         }
-        tokio::time::sleep(EVERY).await;
+        due = tokio::select! {
+            biased;
+            () = &mut poll => {
+                poll.set(sleep(EVERY));
+                at_work.retain(|_, task| !task.is_finished());
+                with_letters()
+            }
+            // A message may have died just before its queue's task ended.
+            Some(Ok(id)) = tasks.join_next() => {
+                Vec::from_iter(registry.by_id(id).filter(|queue| queue.letters.died.lock().is_some()))
+            }
+            ids = registry.next_deaths() => ids.into_iter().filter_map(|id| registry.by_id(id)).collect(),
+        };
     }
 }
 
 /// Moves all that a queue has to move.
-async fn transfer(mut way: Mover) {
-    loop {
-        match way.step().await {
-            Ok(true) => way.source.letters.wait(None, 0),
-            Ok(false) => break,
-            Err(fault) => {
-                way.source.letters.wait(Some(fault.to_string()), way.time.wall_ms());
-                if way.is_source_gone() {
-                    // The next owner may have to look for its messages.
-                    way.arrival = None;
-                    break;
-                }
-                tokio::time::sleep(AGAIN).await;
-            }
+async fn transfer(mut way: Mover) -> QueueId {
+    while way.run().await == Letters::Waiting {
+        if way.is_source_gone() {
+            // The next owner may have to look for its messages.
+            way.arrival = None;
+            break;
         }
+        sleep(AGAIN).await;
     }
     way.forget().await;
-    way.source.letters.wait(None, 0);
+    way.source.id
 }
 
 /// One queue's way to another.
@@ -165,22 +175,48 @@ impl Mover {
         self.registry.by_id(self.source.id).is_none_or(|of| !Arc::ptr_eq(&of, &self.source))
     }
 
-    /// Moves some; `false` if there is nothing to move.
-    async fn step(&mut self) -> Result<bool, Fault> {
+    /// Moves letters until none is left or the rest has to wait, and reports why.
+    pub(super) async fn run(&mut self) -> Letters {
+        loop {
+            let waiting = |fault: Fault| (Letters::Waiting, Some(fault.to_string()));
+            let (letters, why) = self.step().await.unwrap_or_else(waiting);
+            self.source.letters.wait(why, self.time.wall_ms());
+            if letters != Letters::Moving {
+                return letters;
+            }
+        }
+    }
+
+    /// Moves some, and says why others stay.
+    async fn step(&mut self) -> Result<(Letters, Option<String>), Fault> {
         let source = Arc::clone(&self.source);
         let _alone = source.letters.mover.lock().await;
         // A step that failed may have left something open.
         let open = source.letters.moving() || self.target.is_some();
         if open && self.settle_open().await?.is_some() {
-            return Ok(true);
+            return Ok((Letters::Moving, None));
         }
-        let Some(name) = self.source.letters.to() else { return Ok(false) };
+        let died = source.letters.died.lock().take();
+        let Some(name) = source.letters.to() else { return self.ask_exchange(died).await };
         // Before anything is read or written: it may take nothing for long.
         let target = self.willing(&name).await?;
         match self.ask_source(Step::Take).await? {
-            Taken::Open(transfer) => self.find(transfer).await.map(|_| true),
-            Taken::Dead(dead) if dead.is_empty() => Ok(false),
-            Taken::Dead(dead) => self.send(dead, target).await,
+            Taken::Open(transfer) => self.find(transfer).await.map(drop)?,
+            Taken::Dead(dead) if dead.is_empty() => return Ok((Letters::Moved, None)),
+            Taken::Dead(dead) => self.send(dead, target).await?,
+        }
+        Ok((Letters::Moving, None))
+    }
+
+    async fn ask_exchange(&self, died: Option<Seq>) -> Result<(Letters, Option<String>), Fault> {
+        if self.is_source_gone() {
+            return Err(elsewhere());
+        }
+        let mut exchange = self.source.letters.exchange.lock().await;
+        *exchange = exchange.take().or_else(|| self.registry.open_exchange(self.source.id));
+        match &mut *exchange {
+            Some(exchange) => Ok(exchange.take(died).await),
+            None => Ok((Letters::Moved, None)),
         }
     }
 
@@ -214,7 +250,7 @@ impl Mover {
             if self.is_source_gone() || self.source.owner.commands.is_closed() {
                 return Err(fault.leaves_unknown("messages were moving to another queue"));
             }
-            tokio::time::sleep(AGAIN).await;
+            sleep(AGAIN).await;
         }
     }
 
@@ -311,7 +347,7 @@ impl Mover {
         &mut self,
         dead: Vec<(DeliveryId, NewMessage)>,
         target: Arc<Listed>,
-    ) -> Result<bool, Fault> {
+    ) -> Result<(), Fault> {
         let (items, copies): (Vec<_>, Vec<_>) = dead.into_iter().unzip();
         debug_assert!(self.target.is_none(), "the target was forgotten");
         let ends = self.expect(&target).await?;
@@ -337,7 +373,7 @@ impl Mover {
         self.ask_source(|answer| Step::End(arrived, answer)).await?;
         self.ask_source(|answer| Step::Leave(stay, answer)).await?;
         self.forget().await;
-        refused.map_or(Ok(true), Err)
+        refused.map_or(Ok(()), Err)
     }
 
     async fn publish(

@@ -32,7 +32,7 @@ pub(crate) struct Done {
     answer: ReplyTo<bool>,
 }
 
-pub(super) fn store(
+pub(crate) fn store(
     shard: &mut Shard<impl Sink>,
     deliveries: &mut Deliveries,
     queue: QueueId,

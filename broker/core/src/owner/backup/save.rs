@@ -74,7 +74,7 @@ pub(super) fn end_cut(mut cut: Cut, (state, runtime): (&state::Shard, &Runtime),
     cut
 }
 
-pub(super) fn pin(
+pub(crate) fn pin(
     shard: &mut Shard<impl Sink>,
     queue: QueueId,
     pin: &Arc<Pin>,
@@ -94,7 +94,7 @@ pub(super) fn pin(
     Ok(Box::new(cut))
 }
 
-pub(super) fn cut(shard: &Shard<impl Sink>, queue: QueueId, cut: Cut) -> Result<Saved, Fault> {
+pub(crate) fn cut(shard: &Shard<impl Sink>, queue: QueueId, cut: Cut) -> Result<Saved, Fault> {
     let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
     // Another node may have led the shard in between.
     if runtime.pin.strong_count() == 0 {
@@ -104,7 +104,7 @@ pub(super) fn cut(shard: &Shard<impl Sink>, queue: QueueId, cut: Cut) -> Result<
     Ok(Saved { cut: Arc::new(cut), logs: Some(open(shard, queue)?) })
 }
 
-pub(super) fn open(shard: &Shard<impl Sink>, queue: QueueId) -> Result<Arc<dyn Records>, Fault> {
+pub(crate) fn open(shard: &Shard<impl Sink>, queue: QueueId) -> Result<Arc<dyn Records>, Fault> {
     let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
     Ok(logs(runtime, &shard.side_log, &shard.store))
 }

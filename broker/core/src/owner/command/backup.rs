@@ -1,6 +1,5 @@
-//! The steps by which a queue is saved and restored.
+//! What is handed on while a queue is saved or restored.
 
-use super::ReplyTo;
 use crate::api::{Band, Fault, QueueId, StoredMessage};
 use crate::backup::{self, Count, Progress, Record};
 use crate::logs::Store;
@@ -16,29 +15,6 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-#[derive(Debug)]
-pub(crate) enum BackupStep {
-    /// Copies the queue's state, and frees nothing that it names or that comes later. Answered when that state is durable.
-    Pin(Arc<Pin>, ReplyTo<Box<Cut>>),
-    /// Adds to that copy where the queue's logs end.
-    Cut(Box<Cut>, ReplyTo<Saved>),
-    /// Gives the logs, for a cut that an earlier leader has made.
-    Open(ReplyTo<Arc<dyn Records>>),
-    /// Stores a part of the backup with this name. Answered with `false` while its log cannot take it yet.
-    Restore(String, Box<Batch>, ReplyTo<bool>),
-}
-
-impl BackupStep {
-    pub(in crate::owner) fn refuse(self, fault: Fault) {
-        match self {
-            Self::Open(answer) => drop(answer.send(Err(fault))),
-            Self::Pin(_, answer) => drop(answer.send(Err(fault))),
-            Self::Cut(_, answer) => drop(answer.send(Err(fault))),
-            Self::Restore(.., answer) => drop(answer.send(Err(fault))),
-        }
-    }
-}
 
 /// The pins of one backup. Every node has them, so that they hold for whichever leads next.
 pub(crate) type Pins = Mutex<BTreeMap<QueueId, Arc<Pin>>>;

@@ -1,6 +1,6 @@
 //! Which commands may take the last part of the reserve.
 
-use super::{Command, Deed, ScheduleCommand, ShardCommand, ThrottleCommand};
+use super::{Command, Deed, ScheduleCommand};
 use crate::reserve::Class;
 
 impl Command {
@@ -10,7 +10,6 @@ impl Command {
             Self::Task(task) => task.class,
             Self::Redrive(..)
             | Self::One(_, _, Deed::RunNow(_))
-            | Self::Shard(ShardCommand::Hold(..))
             | Self::Schedule(_, ScheduleCommand::Pause(..) | ScheduleCommand::Run(..)) => {
                 Class::Bookkeeping
             }
@@ -18,9 +17,7 @@ impl Command {
             Self::Publish(..)
             | Self::Receive(..)
             | Self::Transfer(..)
-            | Self::Backup(..)
-            | Self::Schedule(_, ScheduleCommand::Set(..))
-            | Self::Throttle(_, ThrottleCommand::Declare(..)) => Class::FreesSpace,
+            | Self::Schedule(_, ScheduleCommand::Set(..)) => Class::FreesSpace,
             // A delivery ends only once, and no new ones begin.
             Self::Settle(..)
             | Self::Purge(..)
@@ -29,8 +26,7 @@ impl Command {
             | Self::One(_, _, Deed::Cancel(..) | Deed::Look(..) | Deed::Locate(_))
             | Self::Schedule(_, ScheduleCommand::Delete(..) | ScheduleCommand::Show(..))
             | Self::Schedule(_, ScheduleCommand::List(..))
-            | Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..))
-            | Self::Shard(ShardCommand::Leased(_) | ShardCommand::Counts(..))
+            | Self::Waiting(..)
             | Self::Search(..)
             | Self::Dead(..)
             | Self::PeekDead(..) => Class::FreesSpace,

@@ -10,7 +10,7 @@ mod search;
 mod throttle;
 mod transfer;
 
-pub(crate) use backup::{BackupStep, Batch, Bookmark, Cut, Pin, Pins, Records, Saved};
+pub(crate) use backup::{Batch, Bookmark, Cut, Pin, Pins, Records, Saved};
 pub(crate) use credit::Credit;
 pub(super) use credit::TakenCredit;
 pub(super) use handoff::{Deadline, InTransit};
@@ -21,7 +21,7 @@ pub(crate) use inbox::{Handle, Inbox};
 pub(super) use schedule::Replaced;
 pub(crate) use schedule::{ScheduleCommand, Shown};
 pub(crate) use search::{Position, Scanned, Window, Wish};
-pub(crate) use throttle::{Select, ShardCommand, ThrottleCommand, Waiting};
+pub(crate) use throttle::{Select, Waiting};
 pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
@@ -64,10 +64,8 @@ pub(crate) enum Command {
     RemoveMoved(QueueId, Vec<Seq>, ReplyTo<Purged>),
     One(QueueId, Seq, Deed),
     Transfer(QueueId, Step),
-    Throttle(QueueId, ThrottleCommand),
-    Shard(ShardCommand),
+    Waiting(QueueId, Select, ReplyTo<Vec<Waiting>>),
     Schedule(QueueId, ScheduleCommand),
-    Backup(QueueId, BackupStep),
     /// Any other operation. `owner::tasks` has them all.
     Task(Task),
 }
@@ -105,11 +103,10 @@ impl Command {
     /// The queue, if this does more than to look at what is known of it.
     pub(super) const fn works_on(&self) -> Option<QueueId> {
         match self {
-            Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..)) => None,
+            Self::Waiting(..) => None,
             Self::Schedule(_, ScheduleCommand::List(..) | ScheduleCommand::Show(..)) => None,
             Self::Publish(queue, ..)
             | Self::Schedule(queue, _)
-            | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
             | Self::Search(queue, ..)
@@ -121,7 +118,6 @@ impl Command {
             | Self::RemoveMoved(queue, ..)
             | Self::One(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
-            Self::Shard(_) | Self::Backup(..) => None,
             Self::Task(task) => task.queue,
         }
     }
@@ -149,10 +145,8 @@ impl Command {
             | Self::RemoveMoved(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
             Self::Transfer(_, step) => step.refuse(fault),
-            Self::Throttle(_, command) => command.refuse(fault.clone()),
-            Self::Shard(command) => command.refuse(fault.clone()),
+            Self::Waiting(.., answer) => no(answer, fault),
             Self::Schedule(_, command) => command.refuse(fault.clone()),
-            Self::Backup(_, step) => step.refuse(fault.clone()),
             Self::Task(task) => (task.run)(Err(fault)),
         }
     }

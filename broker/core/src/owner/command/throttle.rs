@@ -1,50 +1,6 @@
-//! Commands about throttles.
+//! Which messages wait for throttles.
 
-use super::ReplyTo;
-use crate::api::{ActiveThrottle, Declaration, Fault, QueueId, QueueThrottles};
-use crate::event::BucketId;
-use crate::throttle::Counts;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
-
-/// What an owner is asked about the throttles of a queue.
-#[derive(Debug)]
-pub(crate) enum ThrottleCommand {
-    Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
-    View(ReplyTo<QueueThrottles>),
-    Waiting(Select, ReplyTo<Vec<Waiting>>),
-}
-
-impl ThrottleCommand {
-    pub(in crate::owner) fn refuse(self, fault: Fault) {
-        match self {
-            Self::Declare(_, answer) => drop(answer.send(Err(fault))),
-            Self::View(answer) => drop(answer.send(Err(fault))),
-            Self::Waiting(_, answer) => drop(answer.send(Err(fault))),
-        }
-    }
-}
-
-/// What an owner is asked about throttles, for all its queues.
-#[derive(Debug)]
-pub(crate) enum ShardCommand {
-    /// The lender has answered for these queues.
-    Leased(Vec<QueueId>),
-    /// What counts under a throttle, from a bucket on; with a term, for the lender of that term.
-    Counts(String, u64, Option<u64>, ReplyTo<Counts>),
-    /// Replaces the hold of a bucket.
-    Hold(BucketId, Duration, ReplyTo<()>),
-}
-
-impl ShardCommand {
-    pub(in crate::owner) fn refuse(self, fault: Fault) {
-        match self {
-            Self::Leased(_) => {}
-            Self::Counts(.., answer) => drop(answer.send(Err(fault))),
-            Self::Hold(.., answer) => drop(answer.send(Err(fault))),
-        }
-    }
-}
 
 /// Which buckets are asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]

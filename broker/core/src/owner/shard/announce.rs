@@ -267,6 +267,9 @@ impl<D: Sink> Shard<D> {
         let notices = notices.inspect(|of| {
             if of.role == Role::News {
                 send(&self.shared.feed, &of.name, &of.outcome);
+                if of.outcome.kind == Kind::Dead {
+                    self.shared.registry.note_death(&of.name, of.outcome.seq);
+                }
             }
         });
         self.shared.outcomes.finish(notices.filter(|of| of.outcome.kind.finishes()));

@@ -1,10 +1,11 @@
 //! Which queues there are, and their counts as their owners last told them: for lists and metrics, which wait for nobody.
 
+use super::letters::{Exchange, Exchanges, LetterState};
 use super::reserve::Blocked;
 use crate::activity::{self, Concern, Figures, JobNames, Series, Surveyed, Trail};
 use crate::api::{
-    Counts, Explained, Fault, FullQueue, NewMessage, QueueArguments, QueueId, QueueSettings,
-    QueueSummary, QueueTotals, Waits, Webhook,
+    Counts, Explained, Fault, FullQueue, NewMessage, QueueArguments, QueueId, QueueSummary,
+    QueueTotals, Seq, Waits, Webhook,
 };
 use crate::audit::counted;
 use crate::boot::Time;
@@ -17,10 +18,11 @@ use crate::share::{Charge, MemoryAccount, StateBytes, StoredBytes, Use};
 use crate::state::Queue;
 use crate::state::memory::{LOG, QUEUE};
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::Notify;
 
 /// A queue as everybody may see it.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub(crate) struct Listed {
     trouble: Mutex<Option<(u64, String)>>,
     /// Since when its balance is wrong, in Unix milliseconds, and how many messages are missing.
     missing: Mutex<Option<(u64, i64)>>,
-    pub(crate) letters: Letters,
+    pub(crate) letters: LetterState,
     script: Mutex<Option<Arc<QueueScript>>>,
     webhook: Mutex<WebhookState>,
     payload_max: AtomicUsize,
@@ -64,47 +66,6 @@ struct Activity {
     trail: Trail,
     memory: StateBytes,
     surveyed: Surveyed,
-}
-
-/// A queue's dead letters, as far as they go to another queue.
-#[derive(Debug, Default)]
-pub(crate) struct Letters {
-    to: Mutex<Option<QueueName>>,
-    /// Some are on their way.
-    moving: AtomicBool,
-    /// Who moves messages from here to another queue is alone with that.
-    pub(crate) mover: Arc<tokio::sync::Mutex<()>>,
-    /// Why they wait, and since when, Unix milliseconds.
-    waits: Mutex<Option<(u64, String)>>,
-}
-
-impl Letters {
-    /// To which queue.
-    pub(crate) fn to(&self) -> Option<QueueName> {
-        self.to.lock().clone()
-    }
-
-    /// Some are on their way, or were when their owner last told.
-    pub(crate) fn moving(&self) -> bool {
-        self.moving.load(Ordering::Relaxed)
-    }
-
-    fn set(&self, settings: &QueueSettings) {
-        let name = settings.dead_letter_queue.as_deref().filter(|_| settings.restoring.is_none());
-        *self.to.lock() = name.and_then(|name| QueueName::new(name).ok());
-    }
-
-    /// They wait for that, or for nothing.
-    pub(crate) fn wait(&self, why: Option<String>, now_ms: u64) {
-        let mut waits = self.waits.lock();
-        let since = waits.as_ref().map_or(now_ms, |(since, _)| *since);
-        *waits = why.map(|why| (since, why));
-    }
-
-    /// Why they wait, and since when.
-    pub(crate) fn waits(&self) -> Option<(u64, String)> {
-        self.waits.lock().clone()
-    }
 }
 
 impl Listed {
@@ -126,7 +87,7 @@ impl Listed {
             activity: Mutex::default(),
             trouble: Mutex::new(None),
             missing: Mutex::new(None),
-            letters: Letters::default(),
+            letters: LetterState::default(),
             script: Mutex::new(None),
             webhook: Mutex::default(),
             payload_max: AtomicUsize::new(0),
@@ -274,6 +235,9 @@ impl Queues {
 pub(crate) struct Registry {
     queues: RwLock<Queues>,
     pub(crate) arguments: OnceLock<Arc<dyn QueueArguments>>,
+    pub(crate) exchanges: OnceLock<Weak<dyn Exchanges>>,
+    /// Queues with an exchange in which messages have just died.
+    deaths: (Mutex<BTreeSet<QueueId>>, Notify),
     /// The shards that refuse workers, and why. Each data directory has its own, so a number may be here twice.
     blocked: Mutex<Vec<(u8, Blocked)>>,
     /// The highest `max_payload_bytes` since the start.
@@ -536,14 +500,43 @@ impl Registry {
         self.read().by_id.values().any(|(_, of)| of.letters.to.lock().as_ref() == Some(name))
     }
 
-    /// Queues whose dead messages are to be moved, or are on their way.
+    /// Queues whose dead messages are to be moved, are on their way, or wait.
     pub(crate) fn with_letters(&self) -> Vec<(QueueName, Arc<Listed>)> {
-        let queues = self.read();
-        let has = |listed: &&(QueueName, Arc<Listed>)| {
-            let Listed { letters, dead, .. } = &*listed.1;
-            letters.moving() || (dead.load(Ordering::Relaxed) > 0 && letters.to.lock().is_some())
-        };
-        queues.by_id.values().filter(has).cloned().collect()
+        let is_busy = |queue: &Listed| queue.letters.moving() || queue.letters.waits().is_some();
+        let mut all = Vec::new();
+        for (name, queue) in self.read().by_id.values() {
+            if is_busy(queue) || queue.dead.load(Ordering::Relaxed) > 0 {
+                all.push((name.clone(), Arc::clone(queue)));
+            }
+        }
+        // The exchanges have a lock of their own.
+        all.retain(|(name, queue)| {
+            is_busy(queue) || queue.letters.to().is_some() || self.has_dead_letter_exchange(name)
+        });
+        all
+    }
+
+    /// None unless the queue has a dead-letter exchange, and AMQP is served.
+    pub(crate) fn open_exchange(&self, id: QueueId) -> Option<Box<dyn Exchange>> {
+        let name = self.read().by_id.get(&id)?.0.clone();
+        let exchanges = self.exchanges.get()?.upgrade()?;
+        self.has_dead_letter_exchange(&name).then(|| exchanges.of(name))
+    }
+
+    /// An exchange gets a letter at once, because it is how AMQP's clients delay a message. A queue gets its letters in batches.
+    pub(super) fn note_death(&self, name: &QueueName, seq: Seq) {
+        if self.has_dead_letter_exchange(name)
+            && let Ok(queue) = self.find(name)
+        {
+            queue.letters.note_death(seq);
+            self.deaths.0.lock().insert(queue.id);
+            self.deaths.1.notify_one();
+        }
+    }
+
+    pub(crate) async fn next_deaths(&self) -> BTreeSet<QueueId> {
+        self.deaths.1.notified().await;
+        std::mem::take(&mut self.deaths.0.lock())
     }
 
     /// An owner tells that a queue refuses publishes, by which limit and since when; or that it has room again.
