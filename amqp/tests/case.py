@@ -75,7 +75,10 @@ class Case(unittest.TestCase):
         self.mount(self.broker.directory / "data", "64m")
         self.restart()
         # The broker fills its reserve in the background.
-        until(lambda: all(0 < data["reserve_target_bytes"] <= data["reserve_held_bytes"] for data in self.broker.ask("GET", "node")["data"]))
+        until(self.has_reserve)
+
+    def has_reserve(self):
+        return all(0 < data["reserve_target_bytes"] <= data["reserve_held_bytes"] for data in self.broker.ask("GET", "node")["data"])
 
     def fill_disk(self, broker=None):
         """Fills a small disk. Gives the file, and a check that also takes whatever was freed since."""

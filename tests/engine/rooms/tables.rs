@@ -278,7 +278,6 @@ pub(super) const AMQP: House = House {
             &[
                 "arguments",
                 "celery",
-                "dead_letters",
                 "election",
                 "envelope",
                 "exception",
@@ -308,7 +307,7 @@ pub(super) const AMQP: House = House {
             ],
         ),
         ("answers", &["link", "marks", "memory", "nodes", "queues"]),
-        ("server", &["connection", "exception", "handshake", "link", "nodes"]),
+        ("server", &["connection", "dead_letters", "exception", "handshake", "link", "nodes"]),
     ],
     open_to_all: &[],
     reserved: &[],
