@@ -7,6 +7,7 @@ mod full;
 mod full_btrfs;
 mod lab;
 mod reuse;
+mod shortened;
 mod unwritten;
 
 use testkit::mounts::Mount;

@@ -25,12 +25,19 @@ use std::path::Path;
 /// `nix` lacks it for musl.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 
+const FIRST_EXTENT: libc::off_t = 64 << 10;
+
 pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
     if len == 0 {
         return Ok(()); // The kernel answers EINVAL, which stands for "cannot" below.
     }
     let len = libc::off_t::try_from(len).map_err(|_| Errno::EFBIG)?;
-    match retry(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
+    // btrfs frees an extent only as a whole. With extents that double, a shortened file keeps at most twice its length.
+    let first = if ioctl::is_btrfs(file) { len.min(FIRST_EXTENT) } else { len };
+    let mut ends = std::iter::successors(Some(first), |end| {
+        (*end < len).then(|| len.min(end.saturating_mul(2)))
+    });
+    match ends.try_for_each(|end| retry(|| fallocate(file, FallocateFlags::empty(), 0, end))) {
         // What file systems and kernels without it say; all three get the kind `Unsupported`.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => Err(Errno::EOPNOTSUPP.into()),
         other => Ok(other?),
