@@ -249,6 +249,8 @@ impl Shared {
         let header = begins && !planted::is(Fault::FirstCommitWithoutHeader);
         let header = header.then(|| Block(segment.header().encode()));
         let ahead = if job.is_small { zeros_behind(&job.chunk, &*file) } else { 0..0 };
+        let bytes = (job.chunk.buffer.len() + header.map_or(0, |_| BLOCK_LEN)) as u64
+            + (ahead.end - ahead.start);
         let synced = self.write_and_sync(&*file, header.as_ref(), &job.chunk, ahead, vouches);
         // A file system that wants direct writes aligned in another way than it told: the file that the log heals into would
         // fail as this one did, and that is one failure too many.
@@ -258,7 +260,7 @@ impl Shared {
             self.direct.store(false, Ordering::Relaxed);
         }
         synced.disk("write and sync", &segment.path).map_err(Failed::written)?;
-        self.counts.count(&*file);
+        self.counts.count(&*file, bytes);
         if let Some(checkpoint) = job.checkpoint.filter(|_| vouches) {
             self.note_checkpoint(&segment, checkpoint.position);
         }
@@ -407,6 +409,7 @@ impl Shared {
         (started, ended): (Duration, Duration),
     ) -> Option<usize> {
         let took = ended.saturating_sub(started);
+        self.counts.count_time(took);
         let Written { chunk, end_position, file } = written;
         let parity = parity(chunk.seq);
         if !chunk.segment.is_committed() {

@@ -12,7 +12,7 @@ pub struct NodeStats {
     pub pools: Vec<PoolStats>,
     /// What was admitted, delayed and refused.
     pub admission: AdmissionStats,
-    /// How commits were written.
+    /// How commits were written, with their bytes and times.
     pub commits: CommitStats,
     /// Bytes of files that logs have taken and not begun yet; they are in no pool and no budget.
     pub reserved_bytes: u64,
