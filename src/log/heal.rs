@@ -22,6 +22,9 @@ impl Shared {
     ) -> MutexGuard<'a, State> {
         mark_failed(&failed);
         self.files.forget(failed.id);
+        if error.is_no_space() {
+            self.source.commit_found_no_room();
+        }
         let mut state = self.lock();
         if state.healed_since_commit {
             let why = format!("a second commit failed after healing: {error}");

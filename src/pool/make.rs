@@ -59,6 +59,11 @@ impl Making {
         Ok(Self { path, file, class, capacity, device, reserved, written: 0, fill_to })
     }
 
+    /// Lets it be filled with zeros in any case.
+    pub(super) const fn fill_all(&mut self) {
+        self.fill_to = self.capacity;
+    }
+
     /// Writes the next zeros; `true` after the last. On some file systems space that was only allocated is not there when it is needed.
     ///
     /// # Errors

@@ -1,8 +1,15 @@
 //! The reserve of a data directory, as its user sets and reads it.
 
-use super::shelf::Shelf;
-use crate::types::SizeClass;
+use super::ledger::Freed;
+use super::shelf::{Shelf, lock};
+use super::take::LAST_TINY;
+use crate::segment::{Spare, TakeError, Want};
+use crate::types::{SizeClass, WriteClass};
+use std::io;
 use std::path::Path;
+
+/// So many reserved files may go without bringing space: a new file needs some for itself, and another program may take some.
+const LOST_MAX: u64 = 4;
 
 /// The files that a data directory sets aside for a full disk. All figures are bytes.
 ///
@@ -59,6 +66,51 @@ impl Shelf {
     pub(crate) fn keep_reserve(&self) {
         self.set_reserve(self.with(|state| state.holding(self.at).held.tiny) * self.sizes.tiny);
         self.with(|state| state.books[self.at].is_reserve_unknown = true);
+    }
+
+    /// Makes a larger file out of the space of reserved ones, for a record that fits none of them.
+    ///
+    /// # Errors
+    /// `error`, if too few are left. If another program takes their space, this ends after a few.
+    pub(super) fn join_reserved(
+        &self,
+        want: &Want<'_>,
+        error: io::Error,
+    ) -> Result<Spare, TakeError> {
+        // The worker would make them again meanwhile.
+        let _no_refill = lock(&self.making);
+        let class = SizeClass::ALL.into_iter().find(|class| self.sizes.room(*class) >= want.room);
+        let (class, tiny) = (class.unwrap_or(SizeClass::Tiny), self.sizes.tiny);
+        let (needed, held) = (
+            self.sizes.of(class).div_ceil(tiny),
+            self.with(|state| state.holding(self.at).held.tiny),
+        );
+        // A copy that frees a file must not use up what acknowledgements need.
+        if class == SizeClass::Tiny
+            || want.purpose == WriteClass::Recovery
+            || held < needed + LOST_MAX + LAST_TINY
+        {
+            return Err(error.into());
+        }
+        let mut deleted = 0;
+        let mut delete_one = |had: u64| {
+            let path = self.with(|state| {
+                (deleted < had + LOST_MAX).then(|| state.give_away(self.at, SizeClass::Tiny))?
+            });
+            deleted += u64::from(path.is_some());
+            path.map(|path| self.remove(&path, tiny, Freed::File)).is_some()
+        };
+        delete_one(0);
+        let making = self.begin_making(&self.dir, class, want.purpose)?;
+        for nth in 1..=needed {
+            while let Err(error) = making.file.allocate(making.capacity.min(nth * tiny)) {
+                if !delete_one(nth) {
+                    self.discard(making, &error);
+                    return Err(error.into());
+                }
+            }
+        }
+        Ok(Spare { kept_back: true, ..self.finish_making(making, want.purpose)? })
     }
 
     /// Takes a file of a deleted log, if the reserve lacks files and the disk has no room for new ones. Nobody may have it open.

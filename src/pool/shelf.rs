@@ -63,6 +63,8 @@ pub(crate) struct Shelf {
     settling: Mutex<()>,
     /// The node closes: nothing long is begun or gone on with.
     pub(super) closing: AtomicBool,
+    /// See [`SegmentSource::commit_found_no_room`].
+    pub(super) is_thin: AtomicBool,
     /// Directories that nothing can be renamed into.
     pub(super) apart: Mutex<BTreeSet<PathBuf>>,
     /// What the worker is making; held while it works on it.
@@ -108,6 +110,7 @@ impl Shelf {
             next: AtomicU64::new(0),
             settling: Mutex::default(),
             closing: AtomicBool::new(false),
+            is_thin: AtomicBool::new(false),
             apart: Mutex::default(),
             making: Mutex::default(),
         };
@@ -370,6 +373,10 @@ impl SegmentSource for Shelf {
 
     fn shortening(&self, device: u64, bytes: u64) {
         self.ledger.freed(device, bytes, Freed::File);
+    }
+
+    fn commit_found_no_room(&self) {
+        self.is_thin.store(true, Ordering::Relaxed);
     }
 
     fn is_reserve_whole(&self) -> bool {

@@ -11,6 +11,7 @@ use crate::types::{Generation, SizeClass, WriteClass};
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A name that no file has: what an earlier life left under it, a start removes.
 const NOTHING: &str = "nothing.tmp";
@@ -46,7 +47,7 @@ impl Shelf {
         }
         match self.take_fresh(&self.dir, want.class, want.purpose) {
             Err(TakeError::Disk(error)) if is_no_space(&error) && entitled => {
-                Ok(self.take_any(want, error)?)
+                self.take_any(want, error).or_else(|error| self.join_reserved(want, error))
             }
             other => other.or_else(|error| self.take_smaller(want, error)),
         }
@@ -184,7 +185,13 @@ impl Shelf {
         loop {
             match self.with(|state| state.find(self.at, class, kept_back))? {
                 Found::Ready(shelved) => {
-                    return self.open_ready(class, shelved, kept_back, purpose);
+                    let spare = self.open_ready(class, shelved, kept_back, purpose)?;
+                    if !self.is_thin.load(Relaxed) || spare.file.first_unwritten(0).is_none() {
+                        return Some(spare);
+                    }
+                    drop(spare.file);
+                    self.with(|state| state.books[self.at].counters.deleted_unfit += 1);
+                    self.remove(&spare.path, spare.capacity, Freed::Spare);
                 }
                 Found::Waiting(path) => {
                     if self.stamp(class, path) == Stamped::NotNow {
@@ -244,7 +251,14 @@ impl Shelf {
     }
 
     fn make(&self, dir: &Path, class: SizeClass, purpose: WriteClass) -> Result<Spare, TakeError> {
-        let mut making = self.begin_making(dir, class, purpose)?;
+        self.finish_making(self.begin_making(dir, class, purpose)?, purpose)
+    }
+
+    pub(super) fn finish_making(
+        &self,
+        mut making: Making,
+        purpose: WriteClass,
+    ) -> Result<Spare, TakeError> {
         let made = loop {
             match making.step() {
                 Ok(true) => break making.finish(Generation::FIRST, self.clock.unix_millis()),
@@ -274,7 +288,10 @@ impl Shelf {
         loop {
             let path = self.temporary(dir);
             match Making::begin(&*self.fs, path, class, size, device) {
-                Ok(making) => {
+                Ok(mut making) => {
+                    if self.is_thin.load(Relaxed) {
+                        making.fill_all();
+                    }
                     if making.reserved {
                         self.ledger.taken(device, size);
                     }

@@ -142,6 +142,10 @@ pub trait SegmentSource: Debug + Send + Sync {
     #[doc(hidden)]
     fn shortening(&self, _device: u64, _bytes: u64) {}
 
+    /// A commit has found no room in a file whose space was allocated. So the device is thin, and only written blocks are sure.
+    #[doc(hidden)]
+    fn commit_found_no_room(&self) {}
+
     /// Whether all reserved files are there.
     #[doc(hidden)]
     fn is_reserve_whole(&self) -> bool {

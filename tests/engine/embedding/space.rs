@@ -2,23 +2,24 @@
 
 use super::*;
 use plimsoll::fs::FileSystem;
+use plimsoll::fs::sim::{Fault, OpKind, What};
 use plimsoll::types::SizeClass;
 use plimsoll::{Level, Retention};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 const TINY: u64 = 64 << 10;
 
 /// 64 MiB: soft begins at 25.6 MiB free and ends at 27.6, and hard begins at 12.8.
-struct Disk {
-    fs: SimFileSystem,
-    clock: Arc<ManualClock>,
-    node: Node,
+pub(super) struct Disk {
+    pub(super) fs: SimFileSystem,
+    pub(super) clock: Arc<ManualClock>,
+    pub(super) node: Node,
 }
 
 impl Disk {
-    fn new(options: NodeOptions) -> Self {
+    pub(super) fn new(options: NodeOptions) -> Self {
         let (fs, clock) = (SimFileSystem::new(1), Arc::new(ManualClock::new(DAY)));
         fs.set_capacity(Some(64 * MIB));
         let node = on(&fs).options(options).clock(clock.clone()).without_threads().open().unwrap();
@@ -29,12 +30,12 @@ impl Disk {
     }
 
     /// Another program takes all but so much.
-    fn leave(&self, bytes: u64) {
+    pub(super) fn leave(&self, bytes: u64) {
         let other = self.fs.open_write("/other".as_ref()).unwrap();
         other.allocate(other.len().unwrap() + 64 * MIB - self.fs.used() - bytes).unwrap();
     }
 
-    fn pass(&self, seconds: u64) {
+    pub(super) fn pass(&self, seconds: u64) {
         for _ in 0..seconds {
             self.clock.advance(Duration::from_secs(1));
             while self.node.step() {}
@@ -42,7 +43,7 @@ impl Disk {
     }
 
     /// A log whose only file is a main one, and nearly empty.
-    fn oversized(&self, name: &str) -> Log {
+    pub(super) fn oversized(&self, name: &str) -> Log {
         let log = open(&self.node, name);
         put(&log, 1, &vec![1; 130_000]);
         assert_eq!(log.bytes().on_disk, MIB);
@@ -230,4 +231,61 @@ fn files_with_holes_are_neither_reserve_nor_room() {
     while node.step() {}
     assert_eq!((put(&log, 1, b"second"), log.segments().len()), (Offset(1), 2));
     assert_eq!(node.reserve(0).held, MIB);
+}
+
+/// A full disk with a reserve of 4 MiB, in files of 64 KiB.
+fn full_with_reserve() -> (Disk, Log) {
+    let disk = Disk::new(NodeOptions::default());
+    let log = open(&disk.node, "a");
+    put(&log, 1, b"first");
+    disk.node.set_reserve(0, 4 * MIB);
+    for _ in 0..3 {
+        disk.pass(1);
+        disk.node.release_spares();
+        disk.leave(0);
+    }
+    assert_eq!(disk.node.reserve(0).held, 4 * MIB);
+    (disk, log)
+}
+
+#[test]
+fn the_reserve_takes_a_record_that_fits_none_of_its_files() {
+    for (len, file) in [(100_000, MIB / 8), (300_000, MIB)] {
+        let (disk, log) = full_with_reserve();
+        let record = vec![7; len];
+        assert!(log.publish(WriteClass::Publish, &[NewRecord::new(&record)]).is_err());
+        log.publish(WriteClass::Coordination, &[NewRecord::new(&record)]).unwrap();
+        assert!((file..=file + TINY).contains(&(4 * MIB - disk.node.reserve(0).held)));
+        disk.node.close_log(log.name()).unwrap();
+        assert_eq!(open(&disk.node, "a").last().unwrap().unwrap().payload, record);
+    }
+}
+
+#[test]
+fn a_large_record_costs_the_reserve_little_if_another_program_takes_the_space() {
+    let (disk, log) = full_with_reserve();
+    disk.fs.set_capacity(Some(0));
+    assert!(log.publish(WriteClass::Coordination, &[NewRecord::new(&vec![7; 300_000])]).is_err());
+    assert!(disk.node.reserve(0).held >= 4 * MIB - 5 * TINY);
+}
+
+#[test]
+fn after_a_commit_has_found_no_room_a_log_takes_only_written_files() {
+    let mut options = NodeOptions::default();
+    options.limits.pool.prepared = 2;
+    let disk = Disk::new(options);
+    disk.fs.set_unwritten_extents(true);
+    let log = disk.oversized("a");
+    disk.pass(1);
+    let is_written = || {
+        let path = format!("/data/logs/a/{:020}.seg", log.segments().last().unwrap().base.0);
+        disk.fs.open_read(path.as_ref()).unwrap().first_unwritten(0).is_none()
+    };
+    disk.fs.inject(Fault::nth(OpKind::Write, 0, What::Errno(libc::ENOSPC)).on("logs/a"));
+    assert!(log.publish(WriteClass::Publish, &[NewRecord::new(b"lost")]).is_err());
+    for _ in 0..5 {
+        assert!(is_written());
+        put(&log, 1, &vec![1; 600_000]);
+        disk.pass(1);
+    }
 }
