@@ -1,5 +1,5 @@
-//! Where records stand in a segment: a sparse index, built by one walk on first use and kept in a node-wide cache. Readers that
-//! follow one another need only a [`Bookmark`].
+//! Where records stand in a segment. Seeks by time use a sparse index, built by one walk on first use and kept in a node-wide cache.
+//! Readers that follow one another need only a [`Bookmark`].
 
 use crate::format::record::RecordHeader;
 use crate::segment::{FileId, Sought};

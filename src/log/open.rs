@@ -182,6 +182,7 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, end: Option<u64>) -> Se
         durable: AtomicU64::new(end.unwrap_or(len.max(RECORDS_POSITION))),
         written: AtomicU64::new(0),
         bookmark: Default::default(),
+        cached: Default::default(),
         summary: Default::default(),
     };
     segment.summary().may_have_room = end.is_none() && len == info.capacity;

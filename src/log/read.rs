@@ -9,7 +9,7 @@ use crate::error::{ReadError, Stopped};
 use crate::format::RECORDS_POSITION;
 use crate::format::header::InUse;
 use crate::fs::File;
-use crate::segment::{self, Access, Found, LogWalker, Range, Segments, Sought};
+use crate::segment::{self, Access, Cached, Found, LogWalker, Range, Segments, Sought};
 use crate::types::{Generation, Offset};
 use std::io;
 use std::ops::ControlFlow;
@@ -17,10 +17,10 @@ use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Reads a log's durable records in order. Holds one buffer, and one descriptor unless it is at the end.
+/// Reads a log's durable records in order. Holds one buffer, and no descriptor.
 ///
-/// A segment that a reader is in can be read to its end, also when it is truncated meanwhile: its space comes back when the
-/// reader has left it, see [`NodeStats::pinned_bytes`](crate::NodeStats::pinned_bytes).
+/// A segment that a reader is in can be read to its end, also when it is truncated meanwhile, unless the node needs its descriptor for
+/// another file. Its space comes back when the reader has left it, see [`NodeStats::pinned_bytes`](crate::NodeStats::pinned_bytes).
 ///
 /// ```
 /// # async fn follow(log: plimsoll::Log) -> Result<(), plimsoll::error::ReadError> {
@@ -65,6 +65,13 @@ impl Shared {
         }
         self.recent.enter();
         Ok(Reader { walker: LogWalker::new(Arc::clone(self), from), cut })
+    }
+
+    pub(super) fn open_to_read(&self, segment: &Segment) -> io::Result<Arc<dyn File>> {
+        // The name may be another log's by now.
+        Self::check_readable(&self.peek()).map_err(io::Error::other)?;
+        segment.cached.get_or_init(|| Cached(Arc::clone(&self.files), segment.id));
+        self.files.get(segment.id, &segment.path, Access::Read)
     }
 
     pub(super) fn check_readable(state: &State) -> Result<(), ReadError> {
@@ -167,7 +174,7 @@ impl Segments for Arc<Shared> {
         Ok(Some(Range { segment, end, end_position, then }))
     }
 
-    /// From the bookmark of the segment, or else from its index, which is walked on until it holds the place.
+    /// An offset is found from the bookmark of the segment, or else by a search. A time is found in the segment's index.
     fn start(
         &self,
         range: &Range<Arc<Segment>>,
@@ -180,21 +187,18 @@ impl Segments for Arc<Shared> {
         if let Sought::Offset(wanted) = sought {
             let records = range.end.0.saturating_sub(segment.base.0);
             let average = range.end_position / records.max(1);
-            let wanted = wanted.0.saturating_sub(segment.base.0);
-            if let Some((nth, position)) = segment.bookmark.near(wanted, average) {
-                return Ok((position, segment.base.plus(nth)));
-            }
+            let nth = wanted.0.saturating_sub(segment.base.0);
+            return Ok(match segment.bookmark.near(nth, average) {
+                Some((nth, position)) => (position, segment.base.plus(nth)),
+                None => segment::place_near(self, range, wanted),
+            });
         }
         self.indexed(range, sought).map(|place| (place.position, place.offset))
     }
 
     fn open(&self, segment: &Arc<Segment>) -> io::Result<RecentFile> {
-        let file = self.files.get(segment.id, &segment.path, Access::Read)?;
-        // If a cut has deleted it meanwhile, the cache must not keep its space.
-        if self.lock().pinned.iter().any(|pinned| pinned.as_ptr() == Arc::as_ptr(segment)) {
-            self.files.forget(segment.id);
-        }
-        Ok(RecentFile { log: Arc::clone(self), id: segment.id, file })
+        let file = Arc::downgrade(&self.open_to_read(segment)?);
+        Ok(RecentFile { log: Arc::clone(self), segment: Arc::clone(segment), file })
     }
 
     fn given_up(

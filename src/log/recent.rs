@@ -4,13 +4,13 @@
 //! Kept only while somebody reads the log, for a minute, and within a share of what the node allows for all its logs.
 
 use super::buffer::Buffer;
-use super::state::Chunk;
+use super::state::{Chunk, Segment};
 use crate::fs::{File, Write};
 use crate::segment::FileId;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 /// Small commits are copied together until there is so much; a larger one keeps its buffer.
@@ -259,23 +259,30 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A segment file as its readers see it: what is in memory comes from there.
+/// A segment file as its readers see it: what is in memory comes from there. It holds no descriptor between two reads, so no number
+/// of readers can take those that commits need.
 #[derive(Debug)]
 pub(crate) struct RecentFile {
     pub(super) log: Arc<super::Shared>,
-    pub(super) id: FileId,
-    pub(super) file: Arc<dyn File>,
+    pub(super) segment: Arc<Segment>,
+    pub(super) file: Weak<dyn File>,
+}
+
+impl RecentFile {
+    fn file(&self) -> io::Result<Arc<dyn File>> {
+        self.file.upgrade().map_or_else(|| self.log.open_to_read(&self.segment), Ok)
+    }
 }
 
 impl File for RecentFile {
     fn len(&self) -> io::Result<u64> {
-        self.file.len()
+        self.file()?.len()
     }
 
     fn read_raw(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        match self.log.recent.read(self.id, position, into) {
+        match self.log.recent.read(self.segment.id, position, into) {
             Some(read) => Ok(read),
-            None => self.file.read_raw(position, into),
+            None => self.file()?.read_raw(position, into),
         }
     }
 

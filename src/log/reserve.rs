@@ -48,14 +48,7 @@ impl Shared {
         }
         let class = self.class_for(missing, &mut self.lock());
         let want = Want { class, room: missing.room, purpose, dir: self.dir.as_path() };
-        let mut taken = self.source.take(&want);
-        if let Err(TakeError::Disk(error)) = &taken
-            && error.raw_os_error() == Some(libc::EMFILE)
-        {
-            self.files.close_half();
-            taken = self.source.take(&want);
-        }
-        let mut spare = taken.map_err(|error| match error {
+        let mut spare = self.source.take(&want).map_err(|error| match error {
             TakeError::Limited(limited) => AppendError::Limited(limited),
             TakeError::Disk(error) => {
                 DiskError::new("take a segment file for", &self.dir, error).into()

@@ -482,6 +482,7 @@ impl Shared {
             durable: AtomicU64::new(RECORDS_POSITION),
             written: AtomicU64::new(0),
             bookmark: Default::default(),
+            cached: Default::default(),
             summary: Default::default(),
         })
     }

@@ -12,7 +12,7 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::header::{Header, InUse, Origin};
 use crate::format::{BLOCK_LEN, RECORDS_POSITION};
 use crate::fs::{File, Lock};
-use crate::segment::FileId;
+use crate::segment::{Cached, FileId};
 use crate::types::{Generation, LogId, Offset, SizeClass, WriteClass};
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -48,6 +48,8 @@ pub(crate) struct Segment {
     /// Commits that end below this position are known to find their blocks written.
     pub(super) written: AtomicU64,
     pub(crate) bookmark: Bookmark,
+    /// Set once it was read.
+    pub(super) cached: OnceLock<Cached>,
     pub(super) summary: std::sync::Mutex<super::seek::Summary>,
 }
 

@@ -66,7 +66,7 @@ impl Shared {
     /// Gives up what was truncated, oldest first. The last one of it waits for the readers that have it open, to serve
     /// again; the worker calls this again for it.
     ///
-    /// One that newer ones wait behind is deleted under its readers, who read on in what they have open: it cannot stay, or
+    /// One that newer ones wait behind is deleted under its readers, who read on while it stays open: it cannot stay, or
     /// a restart would find a hole behind it, and if the newer ones stayed too, a reader that stands still would keep all
     /// that is truncated from then on.
     pub(crate) fn give_up_retired(&self) -> Result<(), DiskError> {
@@ -103,9 +103,13 @@ impl Shared {
     /// file gone while an older one stays is a log with a hole: so one is durable before the next begins. For a file that
     /// serves again that takes the syncs of both its directories, and only then may the pool write to it [R].
     fn give_up(&self, segment: &Segment, read: bool) -> Result<(), DiskError> {
+        if read {
+            // Without it they are told that their records are gone.
+            let _ = self.open_to_read(segment);
+        } else {
+            self.files.forget(segment.id);
+        }
         let mut gone = self.take_out(segment, read)?;
-        // A reader that came late may have had it opened again; nobody else can.
-        self.files.forget(segment.id);
         if planted::is(Fault::StampedBeforeNamesAreSynced) {
             gone.take().into_iter().for_each(|gone| self.source.given_up(gone));
         }

@@ -12,8 +12,7 @@ use crate::fs::{FileSystem, OsFileSystem, Resolved};
 use crate::log::{BufferPool, Indexes, RecentBudget};
 use crate::pool::{Ledger, SpareBudget, SparePool};
 use crate::pressure::{MemoryMonitor, MemorySource, NoMemory, SystemMemory};
-use crate::segment::Files;
-use crate::segment::SegmentSource;
+use crate::segment::{ClosingCached, Files, SegmentSource};
 use crate::types::SizeClass;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -142,7 +141,8 @@ impl NodeBuilder {
         let (last_generation, pressure) = (self.last_generation, self.pressure);
         let Self { dirs, options, fs, clock, memory, budget, threads, keeps_reserve, .. } = self;
         options.check()?;
-        let fs = Resolved::over(fs, &dirs)?;
+        let files = Arc::new(Files::new(Resolved::over(fs, &dirs)?, options.open_files));
+        let fs: Arc<dyn FileSystem> = Arc::new(ClosingCached(Arc::clone(&files)));
         let memory = memory.unwrap_or_else(|| match threads {
             true => Arc::new(SystemMemory::new(Path::new("/"), Arc::new(OsFileSystem))),
             false => Arc::new(NoMemory),
@@ -186,7 +186,7 @@ impl NodeBuilder {
         };
         let inner = Arc::new(Inner {
             dirs,
-            files: Arc::new(Files::new(Arc::clone(&fs), options.open_files)),
+            files,
             pool,
             buffers: Arc::new(BufferPool::new(options.buffers_kept.min(cache_max))),
             indexes: Arc::new(Indexes::new(INDEXES)),

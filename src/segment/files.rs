@@ -46,14 +46,23 @@ struct Inner {
     clock: u64,
 }
 
-/// The cache. A file that a commit or a reader holds stays open until they drop it, so no descriptor is closed between
-/// a write and its sync.
+/// The cache. A file that a commit holds stays open until that drops it, so no descriptor is closed between a write and its sync.
 #[derive(Debug)]
 pub struct Files {
-    fs: Arc<dyn FileSystem>,
+    pub(super) fs: Arc<dyn FileSystem>,
     max: usize,
     next: AtomicU64,
     inner: Mutex<Inner>,
+}
+
+/// Takes a file out of the cache when it is dropped. A deleted file takes space for as long as it is open.
+#[derive(Debug)]
+pub(crate) struct Cached(pub(crate) Arc<Files>, pub(crate) FileId);
+
+impl Drop for Cached {
+    fn drop(&mut self) {
+        self.0.forget(self.1);
+    }
 }
 
 impl Inner {
@@ -117,18 +126,11 @@ impl Files {
         {
             return Ok(file);
         }
-        let open = || match access {
-            Access::Read => self.fs.open_read(path).map(Some),
-            Access::Write => self.fs.open_write(path).map(Some),
-            Access::Direct => self.fs.open_direct(path),
-        };
-        let file = match open() {
-            Err(error) if error.raw_os_error() == Some(libc::EMFILE) => {
-                self.close_half();
-                open()?
-            }
-            other => other?,
-        };
+        let file = self.with_descriptor(|fs| match access {
+            Access::Read => fs.open_read(path).map(Some),
+            Access::Write => fs.open_write(path).map(Some),
+            Access::Direct => fs.open_direct(path),
+        })?;
         let Some(file) = file else {
             // The file that all others use: where there are no direct writes none takes two descriptors.
             return self.get(id, path, Access::Write);
@@ -137,11 +139,24 @@ impl Files {
         Ok(file)
     }
 
-    /// Closes half of the files that are not in use: the process has no descriptor left.
-    pub(crate) fn close_half(&self) {
-        let half = self.lock().open.len() / 2;
-        let closed = self.lock().shrink(half);
-        drop(closed);
+    /// Repeats a call that has found no descriptor, and closes half of the cached files before each try. Another thread may take
+    /// what was freed.
+    pub(super) fn with_descriptor<T>(
+        &self,
+        call: impl Fn(&dyn FileSystem) -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            match call(&*self.fs) {
+                Err(error) if error.raw_os_error() == Some(libc::EMFILE) => {}
+                other => return other,
+            }
+            let half = self.open_count() / 2;
+            let closed = self.lock().shrink(half);
+            drop(closed);
+            if half == 0 {
+                return call(&*self.fs);
+            }
+        }
     }
 
     /// Takes a file that is open already.

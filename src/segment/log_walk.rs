@@ -142,17 +142,9 @@ impl<S: Segment> RangeWalker<S> {
         wanted: Offset,
     ) -> Result<Self, ReadError> {
         let segment = &range.segment;
-        let file = match log.open(segment) {
-            Ok(file) => file,
-            Err(error) => {
-                if error.kind() == io::ErrorKind::NotFound
-                    && let Some(next) = log.given_up(segment, None, wanted)
-                {
-                    return Err(ReadError::Gone { wanted, next });
-                }
-                return Err(DiskError::new("open", segment.path(), error).into());
-            }
-        };
+        let file = log
+            .open(segment)
+            .map_err(|error| Self::unreadable(log, segment, wanted, "open", error))?;
         let (generation, in_use) = (segment.generation(), segment.in_use());
         let key = Key::new(in_use.log, generation, in_use.base);
         let end = range.end_position;
@@ -194,6 +186,21 @@ impl<S: Segment> RangeWalker<S> {
         Err(self.stopped(log, wanted, why))
     }
 
+    fn unreadable(
+        log: &impl Segments<Segment = S>,
+        segment: &S,
+        wanted: Offset,
+        operation: &'static str,
+        error: io::Error,
+    ) -> ReadError {
+        if error.kind() == io::ErrorKind::NotFound
+            && let Some(next) = log.given_up(segment, None, wanted)
+        {
+            return ReadError::Gone { wanted, next };
+        }
+        DiskError::new(operation, segment.path(), error).into()
+    }
+
     /// Why a record that was there is not: its log has given up the file, which serves another use now, or it is damaged.
     #[cold]
     fn stopped<L: Segments<Segment = S>>(
@@ -205,7 +212,7 @@ impl<S: Segment> RangeWalker<S> {
         let segment = &self.range.segment;
         let why = match why {
             Ok(why) => why,
-            Err(error) => return DiskError::new("read", segment.path(), error).into(),
+            Err(error) => return Self::unreadable(log, segment, wanted, "read", error),
         };
         if let Some(next) = log.given_up(segment, Some(&**self.walker.file()), wanted) {
             return ReadError::Gone { wanted, next };

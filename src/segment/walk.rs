@@ -305,6 +305,10 @@ where
             let buffered = self.filled - self.start;
             self.start += usize::try_from(len).map_or(buffered, |len| len.min(buffered));
             self.position += len;
+            // The next one may be large too.
+            if len > FIRST as u64 {
+                self.ahead = self.ahead.min(PAGE);
+            }
             self.next = self.next.plus(1);
             header
         }))
