@@ -182,6 +182,9 @@ pub(crate) trait Helper: Debug + Send + Sync {
 
     /// Lets the worker look at a log in its next turn. Called under the log's lock.
     fn look_after(&self, log: &LogName);
+
+    /// Of the bytes that a device lacks, those that unused space in the node's logs will not bring. 0 until that is counted.
+    fn missing_on(&self, device: u64, lacking: u64) -> u64;
 }
 
 /// What all handles of one log share. Lock order: `pausing`, `rolling` or `truncating`, `state`; no I/O under `state`.
@@ -276,6 +279,10 @@ impl Shared {
 
     fn wait<'a>(on: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         on.wait(state).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        matches!(self.peek().status, Status::Stopped(_))
     }
 
     /// Bytes of files that it has taken and not begun.

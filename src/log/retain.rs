@@ -42,7 +42,7 @@ impl Retention {
     }
 
     /// While the log's disk is at level soft or worse for lack of bytes, also frees the oldest files until that level would end. The
-    /// newest `bytes` of records are not freed for that.
+    /// newest `bytes` of records are not freed for that. Unused space in the node's files goes first.
     #[must_use]
     pub const fn under_pressure(self, bytes: u64) -> Self {
         Self { under_pressure: Some(bytes), ..self }
@@ -50,7 +50,8 @@ impl Retention {
 }
 
 impl Log {
-    /// Frees the files that hold only records beyond a limit. Nothing is stored, so call it regularly. Blocks on the disk.
+    /// Frees the files that hold only records beyond a limit. Nothing is stored, so call it regularly, or leave that to
+    /// [`Node::set_retention`](crate::Node::set_retention). Blocks on the disk.
     ///
     /// It also begins a new file once the last one covers a quarter of `age`, or all of `bytes`. So a log holds one file more than asked,
     /// and what comes between two calls. It takes no reserved file for that.
@@ -95,9 +96,24 @@ impl Truncated {
 }
 
 impl Shared {
+    /// The time of the newest record in its oldest file, and where the next file begins. None if the newest `least` bytes need that file.
+    pub(crate) fn oldest_file(self: &Arc<Self>, least: u64) -> Option<(u64, Offset)> {
+        let next = self
+            .peek()
+            .segments
+            .get(1)
+            .filter(|next| next.is_committed())
+            .map(|next| (next.previous_millis, next.base))?;
+        (next.1 <= self.newest(least)).then_some(next)
+    }
+
+    pub(crate) const fn device(&self) -> u64 {
+        self.device
+    }
+
     /// The lowest head that would bring the disk to level ok, or else the base of the last file.
     fn ending_pressure(&self) -> Offset {
-        let (_, mut missing) = self.source.shortage(self.device);
+        let mut missing = self.helper.missing_on(self.device, self.source.shortage(self.device).1);
         let mut head = Offset::ZERO;
         for segment in &self.lock().segments {
             head = segment.base;
@@ -124,7 +140,7 @@ impl Shared {
     /// Where the fewest files begin that hold so many bytes of the newest records.
     fn newest(self: &Arc<Self>, mut bytes: u64) -> Offset {
         let (segments, mut from) = {
-            let state = self.lock();
+            let state = self.peek();
             (state.segments.clone(), state.durable)
         };
         if segments.iter().map(|file| file.held()).sum::<u64>() < bytes {

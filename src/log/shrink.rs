@@ -9,7 +9,7 @@ use super::state::{Segment, State, Status};
 use crate::error::{DiskContext, DiskError, TruncateError};
 use crate::format::BLOCK_LEN;
 use crate::planted::{self, Fault};
-use crate::types::{Level, SizeClass};
+use crate::types::{Level, SizeClass, WriteClass};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -21,7 +21,10 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Under pressure a sealed file is shortened if more than this part of it is unused. It cannot be reused after that.
 const UNUSED_PART: u64 = 4;
 
-/// The next file that a log would shrink.
+/// So many files are looked into at once.
+const MEASURES_MAX: usize = 64;
+
+/// A file that a log would shrink.
 struct Excess {
     segment: Arc<Segment>,
     is_last: bool,
@@ -37,54 +40,81 @@ impl Segment {
 
 impl Shared {
     /// The level of its disk by free bytes.
-    pub(super) fn level(&self) -> Level {
+    pub(crate) fn level(&self) -> Level {
         self.source.shortage(self.device).0
     }
 
-    fn excess(&self, state: &State) -> Option<Excess> {
-        let level = self.level();
+    /// The files that it would shrink at this level.
+    fn excesses<'a>(
+        &self,
+        state: &'a State,
+        level: Level,
+    ) -> impl Iterator<Item = Excess> + use<'a> {
         let is_short = level > Level::Ok && !planted::is(Fault::UnusedSpaceKept);
         // Another program may take what is freed on a full disk. Acknowledgements need that room, and whole files refill the reserve.
         let is_full = level == Level::Reserve;
-        let takes_acks = state.last_class.may_use_kept_back() || self.ladder().small;
         let is_open = matches!(state.status, Status::Open) && state.closing.is_none();
-        if !is_open || !(is_short || state.was_cut) || is_full && takes_acks {
-            return None;
-        }
-        let is_too_long = |file: &&Arc<Segment>| match *file.summary() {
+        let shrinks =
+            is_open && (is_short || state.was_cut) && !(is_full && self.takes_acks(state));
+        let is_too_long = move |file: &&Arc<Segment>| match *file.summary() {
             _ if file.is_failed() || is_full && file.class == SizeClass::Tiny => false,
             ref known if known.was_cut => true,
             ref known => {
                 is_short && (known.may_have_room || file.unused() > file.len() / UNUSED_PART)
             }
         };
-        let sealed = state.segments.iter().rposition(|file| file.is_committed())?;
-        let sealed = state.segments.range(..sealed).filter(is_too_long).map(|file| {
+        let sealed =
+            shrinks.then(|| state.segments.iter().rposition(|file| file.is_committed())).flatten();
+        let last = state.active.as_ref().filter(|active| {
+            sealed.is_some()
+                && is_short
+                && Demand::short(state.held()).is_exceeded_by(active.segment.capacity, self.sizes)
+        });
+        let sealed = state.segments.range(..sealed.unwrap_or(0)).filter(is_too_long).map(|file| {
             // A reader may be amid the dropped records, and would take their absence for damage.
             let must_wait = file.summary().was_cut && Arc::strong_count(file) > 1;
             (file, false, if must_wait { Duration::MAX } else { Duration::ZERO })
-        });
-        let last = state.active.as_ref().filter(|active| {
-            is_short
-                && Demand::short(state.held()).is_exceeded_by(active.segment.capacity, self.sizes)
         });
         let last = last.map(|active| {
             let grace = GRACE[usize::from(level > Level::Soft)];
             (&active.segment, true, active.begun.map_or(Duration::ZERO, |(since, _)| since + grace))
         });
-        let now = self.clock.elapsed();
-        let (file, is_last, due_at) =
-            sealed.chain(last).max_by_key(|(file, _, due_at)| (*due_at <= now, file.unused()))?;
-        Some(Excess { segment: Arc::clone(file), is_last, due_at: due_at.max(state.shrink_at) })
+        sealed.chain(last).map(|(file, is_last, due_at)| Excess {
+            segment: Arc::clone(file),
+            is_last,
+            due_at,
+        })
+    }
+
+    fn takes_acks(&self, state: &State) -> bool {
+        state.last_class.may_use_kept_back() || self.ladder().small
+    }
+
+    /// The bytes that it would give back at this level, and when it may try that. A file that nobody has looked into counts whole.
+    pub(crate) fn unused_at(&self, level: Level) -> (u64, Duration) {
+        let state = self.peek();
+        let coming = self.excesses(&state, level).filter(|excess| excess.due_at < Duration::MAX);
+        let unused =
+            |file: &Segment| if file.summary().may_have_room { file.len() } else { file.unused() };
+        (coming.map(|excess| unused(&excess.segment)).sum(), state.shrink_at)
+    }
+
+    /// What it is opened for was not an append, and its owner may need its room on a full disk.
+    pub(crate) fn assume_acks(&self) {
+        self.lock().last_class = WriteClass::Acknowledge;
     }
 
     /// Whether it has a file to shrink, now or later.
     pub(super) fn has_excess(&self, state: &State) -> bool {
-        self.excess(state).is_some()
+        self.excesses(state, self.level()).next().is_some()
     }
 
     fn due_excess(&self) -> Option<Excess> {
-        self.excess(&self.lock()).filter(|excess| excess.due_at <= self.clock.elapsed())
+        let (state, now) = (self.lock(), self.clock.elapsed());
+        let due = self
+            .excesses(&state, self.level())
+            .filter(|excess| excess.due_at.max(state.shrink_at) <= now);
+        due.max_by_key(|excess| excess.segment.unused())
     }
 
     /// The unused bytes of the file that [`Self::shrink`] would take now.
@@ -92,11 +122,9 @@ impl Shared {
         self.due_excess().map(|excess| excess.segment.unused())
     }
 
-    /// Shrinks one file, unless the log's owner is cutting or retaining it. Blocks on the disk.
-    pub(crate) fn shrink(self: &Arc<Self>) {
-        if let Ok(_one_at_a_time) = self.pausing.try_lock() {
-            self.shrink_one();
-        }
+    /// Shrinks one file, and says whether it has tried. It does not while the log's owner is cutting or retaining it. Blocks on the disk.
+    pub(crate) fn shrink(self: &Arc<Self>) -> bool {
+        self.pausing.try_lock().map(|_one_at_a_time| self.shrink_one()).is_ok()
     }
 
     /// Gives the bytes that it freed. The caller holds `pausing`.
@@ -145,10 +173,15 @@ impl Shared {
         if state.lock.is_none() || !state.segments.contains(&file) {
             return Ok(0);
         }
+        let unknown = state.segments.iter().filter(|file| file.summary().may_have_room);
+        let unknown = Vec::from_iter(unknown.take(MEASURES_MAX).cloned());
         drop(state);
-        if std::mem::take(&mut file.summary().may_have_room) {
+        if file.summary().may_have_room {
             // The next turn sees what is unused. A checkpoint near the end saves reading the records behind it.
-            self.measure(&file, file.len() - file.len() / UNUSED_PART);
+            for file in unknown {
+                file.summary().may_have_room = false;
+                self.measure(&file, file.len() - file.len() / UNUSED_PART);
+            }
             return Ok(0);
         }
         let freed = self.cut_to_records(&file)?;

@@ -5,6 +5,7 @@ use super::hub::Hub;
 use super::pressure::Watch;
 use super::threads::Guard;
 use super::timer::Timer;
+use super::upkeep::Upkeep;
 use super::{Inner, Node, NodeOptions};
 use crate::clock::{Clock, SystemClock};
 use crate::error::{DiskContext, OpenError};
@@ -195,6 +196,7 @@ impl NodeBuilder {
             hub: Arc::new(Hub::new(Timer::new(Arc::clone(&clock), threads))),
             watch,
             slots: Mutex::default(),
+            upkeep: Mutex::new(Upkeep::new(clock.elapsed())),
             closed: AtomicBool::new(false),
             threads,
             turn: AtomicUsize::new(0),

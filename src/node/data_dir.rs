@@ -257,6 +257,10 @@ impl DataDir {
         entries.iter().filter(is_folder).map(name_of).collect()
     }
 
+    pub(super) fn has_files(&self, fs: &dyn FileSystem, name: &LogName) -> bool {
+        fs.list(&self.logs.join(name.as_str())).is_ok_and(|entries| !entries.is_empty())
+    }
+
     /// Refuses the directory of a name that is a folder of other logs, before it is deleted; recovery does it where a log is
     /// opened.
     pub(super) fn check_no_folder(

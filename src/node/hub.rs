@@ -3,7 +3,7 @@
 use super::timer::Timer;
 use crate::format::name::LogName;
 use crate::log::{Commit, Helper, Shared};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -49,6 +49,8 @@ impl std::fmt::Debug for Taker {
 pub(super) struct Hub {
     pub(super) timer: Arc<Timer>,
     in_use: Mutex<BTreeSet<LogName>>,
+    /// The unused bytes that the logs are about to give back, for each device that is short.
+    unused: Mutex<BTreeMap<u64, u64>>,
     queues: Mutex<Queues>,
     /// [`Queues::spare_committers`], for who has not got the lock.
     spare_committers: AtomicIsize,
@@ -60,14 +62,18 @@ pub(super) struct Hub {
 
 impl Hub {
     pub(super) fn new(timer: Arc<Timer>) -> Self {
-        let (in_use, queues, spare_committers, commit, prepare, closing, taker) =
+        let (in_use, unused, queues, spare_committers, commit, prepare, closing, taker) =
             Default::default();
-        Self { timer, in_use, queues, spare_committers, commit, prepare, closing, taker }
+        Self { timer, in_use, unused, queues, spare_committers, commit, prepare, closing, taker }
     }
 
     /// The logs that the worker has to look at. No other lock is taken under this one.
     pub(super) fn in_use(&self) -> std::sync::MutexGuard<'_, BTreeSet<LogName>> {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_unused(&self, by_device: BTreeMap<u64, u64>) {
+        *self.unused.lock().unwrap_or_else(PoisonError::into_inner) = by_device;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Queues> {
@@ -179,6 +185,11 @@ impl Helper for Hub {
 
     fn look_after(&self, log: &LogName) {
         self.in_use().insert(log.clone());
+    }
+
+    fn missing_on(&self, device: u64, lacking: u64) -> u64 {
+        let unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
+        unused.get(&device).map_or(0, |unused| lacking.saturating_sub(*unused))
     }
 
     fn has_idle_committer(&self) -> bool {

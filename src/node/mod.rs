@@ -12,6 +12,7 @@ mod stats;
 mod threads;
 mod timer;
 mod turn;
+mod upkeep;
 mod usage;
 
 pub use board::{Attention, PressureChanges};
@@ -43,6 +44,8 @@ use std::time::Duration;
 use threads::Guard;
 
 type Slot = Arc<Mutex<Option<Log>>>;
+/// A directory, and the directories in it.
+type Folder = Result<(LogName, Vec<LogName>), OpenError>;
 
 #[derive(Debug)]
 struct Inner {
@@ -60,6 +63,8 @@ struct Inner {
     watch: Arc<Watch>,
     /// Open logs by name; a slot is locked while its log is being opened, so that others are not held up.
     slots: Mutex<BTreeMap<LogName, Slot>>,
+    /// No other lock is taken under this one.
+    upkeep: Mutex<upkeep::Upkeep>,
     closed: AtomicBool,
     /// Whether it has threads, or is moved by steps.
     threads: bool,
@@ -141,6 +146,35 @@ impl Inner {
         if self.closed.load(Ordering::Acquire) { Err(OpenError::Closed) } else { Ok(()) }
     }
 
+    /// None unless it is open, and nobody opens or closes it.
+    fn open_log(&self, name: &str) -> Option<Log> {
+        let slot = self.slots().get(name).cloned()?;
+        slot.try_lock().ok()?.clone()
+    }
+
+    /// `each` looks into all folders of one depth.
+    fn list_logs(
+        &self,
+        each: impl Fn(&[LogName], &(dyn Fn(&LogName) -> Folder + Sync)) -> Vec<Folder>,
+    ) -> Result<Vec<LogName>, OpenError> {
+        let fs = &*self.fs;
+        let mut names = Vec::new();
+        for dir in &self.dirs {
+            let _held = dir.hold_names();
+            let mut level = dir.names_in(fs, None)?;
+            while !level.is_empty() {
+                let look = |name: &LogName| Ok((name.clone(), dir.names_in(fs, Some(name))?));
+                let looked: Result<Vec<_>, OpenError> = each(&level, &look).into_iter().collect();
+                level.clear();
+                for (name, inner) in looked? {
+                    if inner.is_empty() { names.push(name) } else { level.extend(inner) }
+                }
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
     /// All open logs.
     fn open_logs(&self) -> Vec<Log> {
         let slots: Vec<Slot> = self.slots().values().cloned().collect();
@@ -188,6 +222,43 @@ impl Inner {
             committing: Arc::clone(&dir.committing),
             recent: Arc::clone(&self.recent),
         })
+    }
+
+    /// Opens a log whose slot the caller holds. `failed` is what is in that.
+    fn recover(
+        &self,
+        name: &LogName,
+        failed: Option<&Log>,
+        options: LogOptions,
+    ) -> Result<Log, OpenError> {
+        self.check_neighbours(name)?;
+        let (dir, log_dir, parents) = self.find(name, &options)?;
+        if let Some(log) = failed {
+            if let Err(error) = log.shared().close(Stopped::Closed) {
+                tracing::debug!(log = %name, %error, "a failed log was left as it is");
+            }
+            // The sync that failed may have been that of the spares' directory, and a rename out of it is durable
+            // only with that: else a file that is shown now is gone after a power cut.
+            let spares = dir.source.spares_dir();
+            if !planted::is(Fault::ReopenedWithoutSpares) {
+                self.fs.sync_dir(spares).disk("sync", spares)?;
+            }
+        }
+        let sync_above = || dir.sync_parents(&*self.fs, &parents);
+        Shared::open(self.parts(name, dir, log_dir)?, sync_above, options)
+    }
+
+    /// Closes the log in a slot that the caller holds.
+    fn close_slot(&self, open: &mut Option<Log>) -> Result<(), DiskError> {
+        let Some(log) = open else { return Ok(()) };
+        let (was_healthy, end, summary) = (log.is_healthy(), log.tail(), self.summary(log));
+        let closed = log.shared().close(Stopped::Closed);
+        // The next opening must know of a failure.
+        if was_healthy && closed.is_ok() && log.durable() >= end {
+            self.note_closed(log.name(), summary);
+            *open = None;
+        }
+        closed
     }
 
     /// Finds the log's directory, or makes it in the data directory that the options name.
@@ -255,21 +326,8 @@ impl Node {
                 },
                 None => None,
             };
-            self.inner.check_neighbours(name)?;
-            let (dir, log_dir, parents) = self.inner.find(name, &options)?;
-            if let Some(log) = failed {
-                if let Err(error) = log.shared().close(Stopped::Closed) {
-                    tracing::debug!(log = %name, %error, "a failed log was left as it is");
-                }
-                // The sync that failed may have been that of the spares' directory, and a rename out of it is durable
-                // only with that: else a file that is shown now is gone after a power cut.
-                let spares = dir.source.spares_dir();
-                if !planted::is(Fault::ReopenedWithoutSpares) {
-                    self.inner.fs.sync_dir(spares).disk("sync", spares)?;
-                }
-            }
-            let sync_above = || dir.sync_parents(&*self.inner.fs, &parents);
-            let log = Shared::open(self.inner.parts(name, dir, log_dir)?, sync_above, options)?;
+            let log = self.inner.recover(name, failed, options)?;
+            self.inner.forget_closed(name);
             *open = Some(log.clone());
             Ok(log)
         })?;
@@ -280,19 +338,12 @@ impl Node {
     /// Closes one log, if it is open: commits what is staged, writes a checkpoint, and frees its memory and descriptors. Its handles
     /// answer [`Stopped::Closed`] from then on. It can be opened again. Blocks on the disk.
     ///
+    /// The node still frees its unused space under pressure, and applies [retention](Node::set_retention) to it.
+    ///
     /// # Errors
     /// If the checkpoint failed. What was confirmed is durable all the same.
     pub fn close_log(&self, name: &LogName) -> Result<(), DiskError> {
-        self.inner.with_slot(name, |open| {
-            let Some(log) = open else { return Ok(()) };
-            let (was_healthy, end) = (log.is_healthy(), log.tail());
-            let closed = log.shared().close(Stopped::Closed);
-            // The next opening must know of a failure.
-            if was_healthy && closed.is_ok() && log.durable() >= end {
-                *open = None;
-            }
-            closed
-        })
+        self.inner.with_slot(name, |open| self.inner.close_slot(open))
     }
 
     /// The names of all logs on disk, sorted.
@@ -300,23 +351,7 @@ impl Node {
     /// # Errors
     /// If a directory cannot be listed, or holds something that is no log.
     pub fn logs(&self) -> Result<Vec<LogName>, OpenError> {
-        let fs = &*self.inner.fs;
-        let mut names = Vec::new();
-        for dir in &self.inner.dirs {
-            let _held = dir.hold_names();
-            let mut level = dir.names_in(fs, None)?;
-            while !level.is_empty() {
-                let look = |name: &LogName| Ok((name.clone(), dir.names_in(fs, Some(name))?));
-                let looked: Result<Vec<_>, OpenError> =
-                    self.each(&level, look).into_iter().collect();
-                level.clear();
-                for (name, inner) in looked? {
-                    if inner.is_empty() { names.push(name) } else { level.extend(inner) }
-                }
-            }
-        }
-        names.sort();
-        Ok(names)
+        self.inner.list_logs(|level, look| self.each(level, look))
     }
 
     /// Opens every log on disk, recovering many at a time. One that cannot be opened does not keep the others.
@@ -345,6 +380,7 @@ impl Node {
             let options = LogOptions { create: false, ..LogOptions::default() };
             let (dir, log_dir, parents) = self.inner.find(name, &options)?;
             dir.check_no_folder(&*self.inner.fs, name, &log_dir)?;
+            self.inner.forget_closed(name);
             let mut reusable = Vec::new();
             if let Some(log) = open.take() {
                 log.shared().close(Stopped::Deleted)?;

@@ -222,6 +222,13 @@ impl Watch {
         Ok(disk)
     }
 
+    /// The devices that are short of bytes, with their levels.
+    pub(super) fn short_devices(&self) -> std::collections::BTreeMap<u64, Level> {
+        let all =
+            self.disks().into_iter().map(|disk| (disk.monitor.device(), disk.monitor.shortage().0));
+        all.filter(|(_, level)| *level > Level::Ok && self.has_effect()).collect()
+    }
+
     /// Whether a disk is short of bytes, and had another level at the last call.
     pub(super) fn shortage_has_changed(&self) -> bool {
         self.disks().iter().fold(false, |changed, disk| {

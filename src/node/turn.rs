@@ -13,7 +13,7 @@ const CHECKPOINTS_A_TURN: usize = 16;
 const SHRINKS_A_TURN: usize = 16;
 
 impl Inner {
-    /// One turn of the worker: checkpoints of idle logs, files whose last reader has left, unused space, the trash.
+    /// One turn of the worker: checkpoints of idle logs, files whose last reader has left, unused space, retention, the trash.
     #[inline(never)]
     pub(super) fn take_turn(&self) {
         self.wake_logs_under_pressure();
@@ -60,6 +60,7 @@ impl Inner {
         }
         self.hub.in_use().extend(again);
         shrink(oversized);
+        self.keep_up();
         for dir in &self.dirs {
             if dir.has_ballast {
                 self.fs.keep_ballast(&dir.path);
@@ -94,5 +95,5 @@ impl Inner {
 /// Shrinks the logs with the most unused bytes. Each one checks that its disk is still short.
 fn shrink(mut logs: Vec<(u64, Log)>) {
     logs.sort_by_key(|(unused, _)| Reverse(*unused));
-    logs.iter().take(SHRINKS_A_TURN).for_each(|(_, log)| log.shared().shrink());
+    logs.iter().take(SHRINKS_A_TURN).for_each(|(_, log)| _ = log.shared().shrink());
 }

@@ -12,12 +12,7 @@ impl Node {
     /// There is no such data directory, or it cannot be listed.
     pub fn disk_usage(&self, data_dir: usize) -> io::Result<DiskUsage> {
         let dir = self.inner.dirs.get(data_dir).ok_or(io::ErrorKind::NotFound)?;
-        let open_log = |name: &str| {
-            let slot = self.inner.slots().get(name).cloned()?;
-            let log = slot.try_lock().ok()?.clone()?;
-            drop(slot);
-            log.shared().usage()
-        };
+        let open_log = |name: &str| self.inner.open_log(name)?.shared().usage();
         let reserve = dir.source.reserve();
         DiskUsage::walk(&*self.inner.fs, &dir.path, reserve.held + reserve.substitutes, &open_log)
     }

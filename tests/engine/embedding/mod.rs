@@ -2,9 +2,11 @@
 
 mod cuts;
 mod handles;
+mod many_logs;
 mod outside;
 mod readers;
 mod retention;
+mod seeks;
 mod space;
 mod surroundings;
 mod tasks;
