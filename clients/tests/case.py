@@ -99,10 +99,10 @@ class Case(unittest.TestCase):
         self.environment["PLIMSOLL_URL"] = relay.url
         return relay
 
-    def file(self, text, suffix):
+    def file(self, text, suffix, encoding="utf-8"):
         # Node looks for packages beside a program.
         file = self.closing(tempfile.NamedTemporaryFile(suffix=suffix, dir=DRIVER.parent, buffering=0))
-        file.write(text.encode())
+        file.write(text.encode(encoding))
         return file.name
 
     def program(self, *arguments):

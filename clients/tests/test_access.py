@@ -80,7 +80,8 @@ class Access(Case):
 
     def test_a_token_may_have_a_byte_order_mark(self):
         token = f"\ufeff{self.use_token('publish')['token']}\r\n"
-        for client in ({"token": token}, {"token_file": self.file(token, ".token")}):
+        files = [{"token_file": self.file(token, ".token", encoding)} for encoding in ("utf-8", "utf-16-le", "utf-16-be")]
+        for client in ({"token": token}, *files):
             self.assertIn("id", self.publish(client=client))
 
     def test_a_renewed_token_file_is_read_again(self):

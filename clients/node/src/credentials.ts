@@ -29,7 +29,7 @@ function reloading<Value>(files: (string | undefined)[], load: () => Value): () 
 export function authorization(token?: string, tokenFile?: string): () => string | undefined {
   const file = absolute(tokenFile)
   return reloading([file], () => {
-    const text = file ? using(`the token file ${tokenFile}`, () => readFileSync(file, 'utf8')) : token
+    const text = file ? using(`the token file ${tokenFile}`, () => readText(file)) : token
     if (!text && !file) return undefined
     if (!text || !/^[!-~]+$/.test(text.trim())) throw new TypeError('the token must be one word of ASCII characters')
     return `Bearer ${text.trim()}`
@@ -43,13 +43,19 @@ export function tlsContext(caFile?: string, certFile?: string, keyFile?: string)
     const ca = caPath && using(`the CA file ${caFile}`, () => readCertificates(caPath))
     if (!certPath || !keyPath) return createSecureContext({ ca })
     return using(`the certificate ${certFile} with the unencrypted key ${keyFile || certFile}`, () =>
-      createSecureContext({ ca, cert: readCertificates(certPath), key: readFileSync(keyPath) }),
+      createSecureContext({ ca, cert: readCertificates(certPath), key: readText(keyPath) }),
     )
   })
 }
 
+/** UTF-8, or UTF-16 with a byte-order mark. */
+function readText(path: string): string {
+  const bytes = readFileSync(path)
+  return new TextDecoder({ fffe: 'utf-16le', feff: 'utf-16be' }[bytes.toString('hex', 0, 2)]).decode(bytes)
+}
+
 function readCertificates(path: string): string {
-  const pem = readFileSync(path, 'utf8')
+  const pem = readText(path)
   // Node would silently accept a file without certificates.
   new X509Certificate(pem)
   return pem

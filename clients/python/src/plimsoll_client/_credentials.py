@@ -1,5 +1,6 @@
 """The token and the certificates. Their files are read again when they change."""
 
+import codecs
 import os
 import ssl
 from collections.abc import Callable, Sequence
@@ -41,7 +42,7 @@ def authorization(token: str | None, token_file: File | None) -> Reloading[str]:
 
     def load() -> str:
         try:
-            text = Path(file).read_text("utf-8-sig", errors="replace") if file else token and token.removeprefix("\ufeff")
+            text = _read_text(file) if file else token and token.removeprefix("\ufeff")
         except OSError as error:
             raise ValueError(f"cannot read the token file {file}: {error}") from error
         if not text and not file:
@@ -72,6 +73,11 @@ def tls_context(ca_file: File | None, cert_file: File | None, key_file: File | N
         return context
 
     return Reloading([ca, cert, key], load)
+
+
+def _read_text(file: str) -> str:
+    data = Path(file).read_bytes()
+    return data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8-sig", errors="replace")
 
 
 def _absolute(file: File | None) -> str | None:
