@@ -121,6 +121,15 @@ class Messages(Case):
         self.restart()
         self.assertEqual(take(self.channel(), "letters")[1].headers["x-first-death-reason"], "delivery_limit")
 
+    def test_the_alert_ends_with_the_letters_that_had_no_route(self):
+        channel = self.channel()
+        channel.queue_declare("a", durable=True, arguments={"x-dead-letter-exchange": "amq.fanout"})
+        self.fill(channel, "a", 1)
+        channel.basic_reject(take(channel, "a")[0].delivery_tag, requeue=False)
+        until(lambda: "has no route" in str(self.broker.ask("GET", "attention")))
+        self.broker.ask("POST", "queue/a/purge", only="dead")
+        until(lambda: "has no route" not in str(self.broker.ask("GET", "attention")), 20)
+
     def test_a_dead_letter_waits_for_a_full_queue_and_says_so(self):
         channel = self.channel()
         channel.queue_declare("full", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})

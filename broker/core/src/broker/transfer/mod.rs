@@ -213,6 +213,11 @@ impl Mover {
             return Err(elsewhere());
         }
         let mut exchange = self.source.letters.exchange.lock().await;
+        // An operator may have removed the letters that it waits with.
+        if died.is_none() && !self.source.has_dead() {
+            *exchange = None;
+            return Ok((Letters::Moved, None));
+        }
         *exchange = exchange.take().or_else(|| self.registry.open_exchange(self.source.id));
         match &mut *exchange {
             Some(exchange) => Ok(exchange.take(died).await),

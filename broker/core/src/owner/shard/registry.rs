@@ -95,6 +95,10 @@ impl Listed {
         })
     }
 
+    pub(crate) fn has_dead(&self) -> bool {
+        self.dead.load(Ordering::Relaxed) > 0
+    }
+
     /// Its setting `max_payload_bytes`.
     pub(crate) fn payload_max(&self) -> Option<usize> {
         Some(self.payload_max.load(Ordering::Relaxed)).filter(|max| *max > 0)
@@ -505,7 +509,7 @@ impl Registry {
         let is_busy = |queue: &Listed| queue.letters.moving() || queue.letters.waits().is_some();
         let mut all = Vec::new();
         for (name, queue) in self.read().by_id.values() {
-            if is_busy(queue) || queue.dead.load(Ordering::Relaxed) > 0 {
+            if is_busy(queue) || queue.has_dead() {
                 all.push((name.clone(), Arc::clone(queue)));
             }
         }
