@@ -201,6 +201,12 @@ pub enum AppendError {
         /// The offset that the record would get.
         next: Offset,
     },
+    /// These logs cannot have an atomic commit.
+    #[error("not written: the commit cannot be atomic, because {0}")]
+    NotAtomic(&'static str),
+    /// An append that the commit was to follow has failed.
+    #[error("not written: an earlier append that the commit depends on has failed")]
+    DependencyFailed,
 }
 
 /// Why an append that was staged is not confirmed.
@@ -343,6 +349,9 @@ pub enum OpenError {
         /// The length that it was made with.
         capacity: u64,
     },
+    /// The journal has lost entries, and nothing tells of which logs. [`repair`](crate::repair) accepts that loss. Nothing was changed.
+    #[error("{0}; repair the data directory to go on without them")]
+    Damaged(Damage),
     /// Another node has the data directory open. One that was dropped and not closed keeps it until its last log and reader are gone.
     #[error("{} is already open, in this process or in another", path.display())]
     Locked {

@@ -2,7 +2,7 @@
 //!
 //! - **Nothing confirmed is lost.** An append returns after the sync, and concurrent writers share one.
 //! - **A full disk is no outage.** Publishers are slowed, then refused with a time to retry. Whatever frees space keeps working.
-//! - **Thousands of logs are cheap.** They share threads, descriptors and preallocated files.
+//! - **Thousands of logs are cheap.** They share syncs, threads, descriptors and preallocated files.
 //! - **Recovery is quick.** It reads only the end of a log, and tells a torn write from damage.
 //! - **Blocking or async**, on any runtime.
 //!
@@ -31,6 +31,7 @@
 //! | to | use |
 //! |---|---|
 //! | append | [`Log::publish`], [`Log::publish_async`]; [`Log::stage_async`] for many batches in flight |
+//! | append to several logs, all or nothing | [`AtomicCommit`] |
 //! | read | [`Log::read_from`], [`Log::last`], [`Log::offset_for_time`] |
 //! | follow new records | [`Reader::wait`], [`Reader::ready`] |
 //! | free space | [`Log::retain`], [`Log::truncate_before`], [`Node::delete_log`] |
@@ -50,7 +51,7 @@
 //!
 //! # Limits
 //!
-//! A record has at most 8 MiB by default, and is atomic; a batch is not. The engine keeps one copy, and neither compresses nor
+//! A record has at most 8 MiB by default, and is atomic; a batch is not, unless it is part of an [`AtomicCommit`]. The engine keeps one copy, and neither compresses nor
 //! encrypts it. It watches the memory of the whole process, so your program's own use can delay or refuse publishes.
 
 pub mod admission;
@@ -81,8 +82,8 @@ pub use {format::headers, format::record::RecordHeader, recovery::RecoveryReport
 
 pub use limits::{Limits, LimitsError, PoolLimits, Size};
 pub use log::{
-    AppendFuture, Appended, Commit, CommitStats, Log, LogBytes, LogOptions, NewRecord, Reader,
-    Record, Retention, SegmentView, Ticket, Truncated,
+    AppendFuture, Appended, AtomicCommit, Commit, CommitStats, Dependency, Log, LogBytes,
+    LogOptions, NewRecord, Reader, Record, Retention, SegmentView, Ticket, Truncated,
 };
 pub use node::{
     Attention, Node, NodeBuilder, NodeOptions, NodeStats, Pressure, PressureChanges, PrivateLog,

@@ -86,6 +86,13 @@ pub enum Fault {
     UnusedSpaceKept,
     ZerosOverLastBlock,
     ReserveNotFilled,
+    UnfinishedCommitReplayed,
+    DeletedLogReplayed,
+    CutKeepsJournalEntries,
+    OffsetsReusedBeforeJournalHeals,
+    JournalPassesFile,
+    JournalFreedBeforeWriteOut,
+    WrittenRecordsReplayed,
 }
 
 impl Fault {
@@ -168,6 +175,13 @@ impl Fault {
         Self::UnusedSpaceKept,
         Self::ZerosOverLastBlock,
         Self::ReserveNotFilled,
+        Self::UnfinishedCommitReplayed,
+        Self::DeletedLogReplayed,
+        Self::CutKeepsJournalEntries,
+        Self::OffsetsReusedBeforeJournalHeals,
+        Self::JournalPassesFile,
+        Self::JournalFreedBeforeWriteOut,
+        Self::WrittenRecordsReplayed,
     ];
 }
 

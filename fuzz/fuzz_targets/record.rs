@@ -5,6 +5,7 @@
 
 use arbitrary::Arbitrary;
 use libfuzzer_sys::fuzz_target;
+use plimsoll::format::journal::Entry;
 use plimsoll::format::record::{self, HEADER_LEN, MILLIS_MAX, RecordHeader};
 use plimsoll::format::{Key, RECORD_ALIGN, RECORDS_POSITION, WINDOW, headers};
 use plimsoll::types::{Generation, LogId, Offset};
@@ -149,10 +150,25 @@ fn check_written(input: Written) {
     }
 }
 
+/// The headers of a valid entry of the journal are what the encoder writes.
+fn check_entry(bytes: &[u8]) {
+    let Some(entry) = Entry::parse(bytes, &[0; 1000]) else { return };
+    let (mut again, mut previous) = (Vec::new(), Vec::new());
+    entry.previous.inspect(|label| label.encode(&mut previous));
+    Entry::encode_headers(
+        &mut again,
+        (entry.needed, entry.headers_len),
+        &entry.label,
+        &mut previous,
+    );
+    assert!(again == bytes, "a valid entry that the encoder would not write");
+}
+
 fuzz_target!(|input: Input| match input {
     Input::Bytes { place, left, bytes } => {
         check_canonical(&bytes, left, place);
         let _ = headers::parse(&bytes);
+        check_entry(&bytes);
     }
     Input::Sealed { place, left, mut bytes } => {
         seal(&mut bytes, place);

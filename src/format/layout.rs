@@ -1,6 +1,8 @@
 //! The `LAYOUT` file of a data directory: which layout it has and how large its size classes are.
 
-use super::{BLOCK_LEN, CAPACITY_MAX, LAYOUT_VERSION, RECORDS_POSITION, is_capacity};
+use super::{
+    BLOCK_LEN, CAPACITY_MAX, JOURNAL_VERSION, LAYOUT_VERSION, RECORDS_POSITION, is_capacity,
+};
 use crate::types::SizeClass;
 
 /// The file sizes of the three classes, in bytes.
@@ -78,7 +80,7 @@ pub enum LayoutError {
     #[error("the file is empty")]
     Empty,
     /// A newer release made it.
-    #[error("line 1: layout {0}, this release reads up to {LAYOUT_VERSION}")]
+    #[error("line 1: layout {0}, this release reads up to {JOURNAL_VERSION}")]
     Newer(u64),
     /// A line is not what it should be.
     #[error("line {line}: found {found:?}, expected {expected}")]
@@ -100,11 +102,17 @@ pub enum LayoutError {
     },
 }
 
-/// The text of a `LAYOUT` file.
+/// The text of the `LAYOUT` file of a directory without a journal.
 #[must_use]
 pub fn encode(sizes: &ClassSizes) -> String {
+    encode_version(sizes, LAYOUT_VERSION)
+}
+
+/// The text of a `LAYOUT` file.
+#[must_use]
+pub fn encode_version(sizes: &ClassSizes, version: u16) -> String {
     let body = format!(
-        "plimsoll layout {LAYOUT_VERSION}\nmain {}\nsmall {}\ntiny {}\n",
+        "plimsoll layout {version}\nmain {}\nsmall {}\ntiny {}\n",
         sizes.main, sizes.small, sizes.tiny
     );
     let crc = crc32fast::hash(body.as_bytes());
@@ -116,18 +124,27 @@ pub fn encode(sizes: &ClassSizes) -> String {
 /// # Errors
 /// [`LayoutError`] names the line.
 pub fn parse(bytes: &[u8]) -> Result<ClassSizes, LayoutError> {
+    parse_version(bytes).map(|(sizes, _)| sizes)
+}
+
+/// The same, with its version.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_version(bytes: &[u8]) -> Result<(ClassSizes, u16), LayoutError> {
     if bytes.iter().all(|&byte| byte == 0) {
         return Err(LayoutError::Empty);
     }
     let lines: Vec<&[u8]> = bytes.splitn(LINES + 1, |&byte| byte == b'\n').collect();
     let version = number(&lines, 1, "plimsoll layout ", "plimsoll layout and a number")?;
     // Only a checksum that fits tells a newer release from a damaged digit.
-    if version > LAYOUT_VERSION.into() && crc_of_last_line(bytes).is_some_and(|(a, b)| a == b) {
+    if version > JOURNAL_VERSION.into() && crc_of_last_line(bytes).is_some_and(|(a, b)| a == b) {
         return Err(LayoutError::Newer(version));
     }
-    if version != u64::from(LAYOUT_VERSION) {
-        return Err(wrong(&lines, 1, "layout 1, or a newer one with the right CRC32"));
-    }
+    let known = [LAYOUT_VERSION, JOURNAL_VERSION];
+    let Some(version) = known.into_iter().find(|known| u64::from(*known) == version) else {
+        return Err(wrong(&lines, 1, "layout 1 or 2, or a newer one with the right CRC32"));
+    };
     let main = number(&lines, 2, "main ", "main and a size in bytes")?;
     let small = number(&lines, 3, "small ", "small and a size in bytes")?;
     let tiny = number(&lines, 4, "tiny ", "tiny and a size in bytes")?;
@@ -139,7 +156,7 @@ pub fn parse(bytes: &[u8]) -> Result<ClassSizes, LayoutError> {
     if lines.get(LINES).is_none_or(|rest| !rest.is_empty()) {
         return Err(wrong(&lines, LINES + 1, "the end of the file, after a line feed"));
     }
-    let good = encode(&sizes);
+    let good = encode_version(&sizes, version);
     if good.as_bytes() != bytes {
         let body = &good[..good.len() - CRC_LINE_LEN];
         let found = String::from_utf8_lossy(found).into_owned();
@@ -152,7 +169,7 @@ pub fn parse(bytes: &[u8]) -> Result<ClassSizes, LayoutError> {
             expected: "multiples of 4096, 12288 to 4294967296, rising from tiny to main",
         });
     }
-    Ok(sizes)
+    Ok((sizes, version))
 }
 
 /// Lines of a `LAYOUT` file.

@@ -7,14 +7,18 @@ pub mod checkpoint;
 pub(crate) mod checksum;
 pub mod header;
 pub mod headers;
+pub mod journal;
 pub mod layout;
 pub mod name;
 pub mod record;
 
 use crate::types::{Generation, LogId, Offset};
 
-/// The version of everything in this room. A reader refuses what is newer.
+/// The version in a segment's header, and that of a data directory without a journal. A reader refuses a newer segment.
 pub const LAYOUT_VERSION: u16 = 1;
+
+/// The version of a data directory that has a journal. A reader refuses a newer directory.
+pub const JOURNAL_VERSION: u16 = 2;
 
 /// Size of the header block and of the checkpoint block: one page.
 pub const BLOCK_LEN: usize = 4096;

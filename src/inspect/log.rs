@@ -1,5 +1,6 @@
 //! One log: its files in order, how they hang together, and what a start would make of it.
 
+use super::journal::JournalView;
 use super::outcome::{Finding, Outcome};
 use super::report::SegmentReport;
 use super::segment::{Extent, examine, read_header};
@@ -158,6 +159,8 @@ pub struct LogReport {
     pub unvouched_records: u64,
     /// Places behind the end that a start zeroes.
     pub places_to_zero: u64,
+    /// How many of its newest records are only in the journal.
+    pub journaled: u64,
     /// Temporary files, which a start deletes.
     pub temporary: Vec<PathBuf>,
     /// All that there is to say.
@@ -180,6 +183,7 @@ impl LogReport {
             disk_bytes: 0,
             unvouched_records: 0,
             places_to_zero: 0,
+            journaled: 0,
             temporary: Vec::new(),
             findings: Vec::new(),
         }
@@ -188,6 +192,33 @@ impl LogReport {
     pub(crate) fn say(&mut self, finding: Finding) {
         self.outcome = self.outcome.max(finding.outcome);
         self.findings.push(finding);
+    }
+
+    /// Reads the journal for one log alone, and then its files by `look`.
+    pub(super) fn with_journal(
+        fs: &dyn FileSystem,
+        dir: &Path,
+        look: impl FnOnce() -> Self,
+    ) -> Self {
+        let (journal, mut report) = (JournalView::around(fs, dir), look());
+        match journal {
+            Ok(journal) => {
+                report.add_journal(fs, &journal);
+                journal.damage.inspect(|damage| report.say_damage(damage));
+            }
+            Err(error) => report.say(refused(error.path(), "read", error.io())),
+        }
+        report
+    }
+
+    /// Adds the records that continue its files in the journal.
+    pub(super) fn add_journal(&mut self, fs: &dyn FileSystem, journal: &JournalView) {
+        let part = journal.part(fs, &self.dir, (self.id, self.tail));
+        let Some(part) = part.filter(|_| self.outcome < Outcome::Damaged) else { return };
+        self.held.bytes += part.bytes_from(self.tail);
+        self.journaled = part.end.0 - self.tail.0;
+        (self.tail, self.vouched) = (part.end, self.vouched.max(part.vouched));
+        part.damage.inspect(|damage| self.say_damage(damage));
     }
 
     fn say_damage(&mut self, damage: &Damage) {
@@ -205,6 +236,16 @@ impl LogReport {
 /// [`super::segment`].
 #[must_use]
 pub fn log(fs: &dyn FileSystem, dir: &Path, depth: Depth, settle: &(dyn Fn() + Sync)) -> LogReport {
+    LogReport::with_journal(fs, dir, || files(fs, dir, depth, settle))
+}
+
+/// The same without the journal.
+pub(super) fn files(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    depth: Depth,
+    settle: &(dyn Fn() + Sync),
+) -> LogReport {
     let mut report = outline(fs, dir, settle);
     if depth < Depth::Records {
         return report;

@@ -5,6 +5,7 @@
 
 mod annotate;
 pub(crate) mod cursor;
+pub(crate) mod journal;
 mod layout;
 mod leftovers;
 mod log;
@@ -25,6 +26,7 @@ mod view;
 pub(crate) mod window;
 
 pub use annotate::{Field, checkpoint_fields, header_fields};
+pub use journal::JournalView;
 pub use layout::LayoutView;
 pub use leftovers::{Beyond, Leftover};
 pub use log::{Depth, Gap, Held, LogReport, Role, SegmentEntry, log};

@@ -1,11 +1,13 @@
 //! A node's data directory: layout, logs, spares, trash, quarantine, and what does not belong there.
 
+use super::journal::JournalView;
 use super::layout::{LayoutView, look_at_layout};
-use super::log::{Depth, LogReport, log};
+use super::log::{Depth, LogReport, files};
 use super::outcome::{Finding, Outcome};
 use super::spares::{SpareEntry, look_at_spares, settle_spares};
 use super::tree::{LogDir, find_logs, finding, refused, special};
 use super::twins::find_twins;
+use crate::format::journal;
 use crate::fs::{DirEntry, FileKind, FileSystem};
 use crate::recovery::Contents;
 use std::path::{Path, PathBuf};
@@ -34,6 +36,8 @@ pub struct NodeReport {
     pub held: Option<bool>,
     /// Its logs, by name.
     pub logs: Vec<(String, LogReport)>,
+    /// The files of its journal, if it has one.
+    pub journal: Option<LogReport>,
     /// Its spares.
     pub spares: Vec<SpareEntry>,
     /// What is being deleted.
@@ -52,7 +56,34 @@ impl NodeReport {
 
     /// The findings of the directory and of all its logs.
     pub fn all_findings(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().chain(self.logs.iter().flat_map(|(_, log)| &log.findings))
+        let logs = self.logs.iter().map(|(_, log)| log).chain(&self.journal);
+        self.findings.iter().chain(logs.flat_map(|log| &log.findings))
+    }
+
+    /// Looks at the files of the logs and of the journal, and adds the journal's records to their logs.
+    pub(super) fn add_logs(
+        &mut self,
+        fs: &dyn FileSystem,
+        logs: Vec<LogDir>,
+        look: impl Fn(&Path) -> LogReport,
+    ) {
+        let dir = self.dir.join(journal::DIR);
+        self.journal = fs
+            .metadata(&dir)
+            .is_ok_and(|found| found.kind == FileKind::Directory)
+            .then(|| look(&dir));
+        // Before the logs: a running node only adds to their files meanwhile.
+        let journal = JournalView::read(fs, &self.dir).unwrap_or_else(|error| {
+            self.say(refused(error.path(), "read", error.io()));
+            JournalView::default()
+        });
+        for LogDir { name, path } in logs {
+            let mut log = look(&path);
+            log.add_journal(fs, &journal);
+            self.logs.push((name, log));
+        }
+        let logs = self.logs.iter().map(|(_, log)| log).chain(&self.journal);
+        self.outcome = logs.map(|log| log.outcome).fold(self.outcome, Outcome::max);
     }
 }
 
@@ -66,11 +97,7 @@ pub fn node(
     settle: &(dyn Fn() + Sync),
 ) -> NodeReport {
     let (mut report, logs) = outline(fs, dir, Scope::Whole, settle);
-    for LogDir { name, path } in logs {
-        let log = log(fs, &path, depth, settle);
-        report.outcome = report.outcome.max(log.outcome);
-        report.logs.push((name, log));
-    }
+    report.add_logs(fs, logs, |dir| files(fs, dir, depth, settle));
     for twin in find_twins(fs, &report) {
         report.say(twin);
     }
@@ -99,6 +126,7 @@ pub(super) fn outline(
         layout: LayoutView::ToBeMade,
         held: fs.lock_held(&dir.join("LOCK")).ok().flatten(),
         logs: Vec::new(),
+        journal: None,
         spares: Vec::new(),
         trash: Vec::new(),
         quarantine: Vec::new(),
@@ -145,7 +173,7 @@ pub(super) fn outline(
             continue;
         }
         match (entry.name.to_str(), entry.kind) {
-            (Some("LOCK"), FileKind::File) => {}
+            (Some("LOCK"), FileKind::File) | (Some(journal::DIR), FileKind::Directory) => {}
             (Some("LAYOUT"), FileKind::File) => {
                 let (layout, said) = look_at_layout(fs, &path);
                 report.layout = layout;
@@ -191,7 +219,7 @@ fn expected_kind(entry: &DirEntry) -> Option<(FileKind, &'static str)> {
         "LAYOUT" | "LAYOUT.tmp" | "LOCK" => {
             Some((FileKind::File, "is a directory, expected a file"))
         }
-        "logs" | "spares" | "trash" | "quarantine" => {
+        "logs" | "spares" | "trash" | "quarantine" | journal::DIR => {
             Some((FileKind::Directory, "is a file, expected a directory"))
         }
         _ => None,

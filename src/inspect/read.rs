@@ -107,8 +107,17 @@ impl LogReader {
         for _ in 0..LOOKS_MAX {
             match self.walker.next_with(&mut take) {
                 Ok(None) => {
-                    if !self.view().has_same_files() {
+                    // Once for the journal's records, which are in memory.
+                    let has = |offset: u64| self.view().journaled(Offset(offset)).is_some();
+                    let is_in_journal =
+                        has(self.position().0) && has(self.position().0.wrapping_sub(1));
+                    if !is_in_journal && !self.view().has_same_files() {
                         self.checked_view()?;
+                    }
+                    if let Some(found) = self.view().journaled(self.position()) {
+                        let taken = take(&found);
+                        self.walker.go_to(self.position().plus(1));
+                        return Ok(Some(taken));
                     }
                     let damage = self.walker.log().damage();
                     return damage.map_or(Ok(None), |damage| Err(damage.clone().into()));
@@ -130,13 +139,16 @@ impl LogReader {
     }
 
     /// Looks for more records; says whether there are any. Cheap where no file came or went: it lists the directory and
-    /// reads on from the end. Blocks on reads.
+    /// reads on from the end. But it reads all of a journal again. Blocks on reads.
     ///
     /// # Errors
     /// [`ReadError::Dropped`]; the disk.
     pub fn refresh(&mut self) -> Result<bool, ReadError> {
         self.check_not_dropped()?;
-        if !self.view().has_same_files() || !self.walker.log_mut().read_on()? {
+        if self.view().has_journal()
+            || !self.view().has_same_files()
+            || !self.walker.log_mut().read_on()?
+        {
             self.look()?;
         }
         Ok(self.position() < self.end())

@@ -60,7 +60,7 @@ pub struct Records {
     path: PathBuf,
     base: Option<Offset>,
     /// `None` when there is nothing more to come.
-    cursor: Option<Cursor>,
+    pub(super) cursor: Option<Cursor>,
 }
 
 /// Opens a file to go over its records. A spare, and a file that shows no key, have none.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub struct DiskUsage {
     /// Records that are not truncated.
     pub live: u64,
-    /// Truncated records and files, deleted logs, and deleted files that a reader has open.
+    /// Truncated records and files, deleted logs, deleted files that a reader has open, and the journal.
     pub waiting: u64,
     /// The rest of the logs' files, with their headers.
     pub unused: u64,
@@ -61,7 +61,8 @@ impl DiskUsage {
         open_log: &dyn Fn(&str) -> Option<LogUsage>,
     ) -> io::Result<Self> {
         let dir = fs.resolve(dir)?;
-        let [logs, spares, trash] = ["logs", "spares", "trash"].map(|name| dir.join(name));
+        let [logs, spares, trash, journal] =
+            ["logs", "spares", "trash", crate::format::journal::DIR].map(|name| dir.join(name));
         let mut usage = Self { other: fs.metadata(&dir)?.disk_bytes, ..Self::default() };
         let mut folders = vec![dir.clone()];
         while let Some(folder) = folders.pop() {
@@ -92,7 +93,7 @@ impl DiskUsage {
                     segments.push((base, path, bytes));
                 } else if folder == spares || is_next_file {
                     usage.spares += bytes;
-                } else if folder.starts_with(&trash) {
+                } else if folder.starts_with(&trash) || folder == journal {
                     usage.waiting += bytes;
                 } else {
                     usage.other += bytes;

@@ -3,6 +3,7 @@
 //! The work is cut into files; any number of threads take them one after the other, and each holds one buffer. Nothing
 //! here starts a thread: who verifies brings them.
 
+use super::journal::JOURNAL;
 use super::log::{LogReport, Role, SegmentEntry, examine_entry, outline};
 use super::node::{self, Scope};
 use super::outcome::{Finding, Outcome};
@@ -92,19 +93,19 @@ impl<'a> Verify<'a> {
     #[must_use]
     pub fn node(fs: Arc<dyn FileSystem>, dir: &Path, settle: &'a (dyn Fn() + Sync)) -> Self {
         let (mut report, logs) = node::outline(&*fs, dir, Scope::Whole, settle);
-        for log in logs {
-            report.logs.push((log.name, outline(&*fs, &log.path, settle)));
-        }
+        report.add_logs(&*fs, logs, |dir| outline(&*fs, dir, settle));
         let mut findings = report.findings.clone();
         findings.extend(find_twins(&*fs, &report));
-        Self::new(fs, settle, report.logs, findings)
+        let logs = report.logs.len() as u64;
+        report.logs.extend(report.journal.map(|files| (JOURNAL.to_owned(), files)));
+        Self { logs, ..Self::new(fs, settle, report.logs, findings) }
     }
 
     /// Prepares to verify one log.
     #[must_use]
     pub fn log(fs: Arc<dyn FileSystem>, dir: &Path, settle: &'a (dyn Fn() + Sync)) -> Self {
         let name = dir.file_name().unwrap_or(dir.as_os_str()).to_string_lossy().into_owned();
-        let report = outline(&*fs, dir, settle);
+        let report = LogReport::with_journal(&*fs, dir, || outline(&*fs, dir, settle));
         Self::new(fs, settle, vec![(name, report)], Vec::new())
     }
 

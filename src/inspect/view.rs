@@ -3,6 +3,7 @@
 //! A log that is being written shows what is known to be durable: a later record's claim, a checkpoint or a later segment says
 //! so. So the last batch becomes known by the one that follows, or by a checkpoint after some seconds.
 
+use super::journal::{JournalPart, JournalView};
 use super::segment::read_header;
 use crate::error::{Damage, DiskContext, ReadError};
 use crate::format::checkpoint::Checkpoint;
@@ -11,7 +12,7 @@ use crate::format::name::parse_segment_file;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION};
 use crate::fs::{File, FileSystem};
 use crate::recovery::{self, Boundary, Look, RecoverError, SegmentInfo};
-use crate::segment::{Cut, Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
+use crate::segment::{Cut, Found, Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
 use crate::types::{Generation, LogId, Offset};
 use std::collections::VecDeque;
 use std::io;
@@ -32,6 +33,8 @@ pub struct LogView {
     /// The header of each segment, which tells it from a later one of the same name.
     headers: Vec<Header>,
     shows_unconfirmed: bool,
+    /// The records that continue the files.
+    journal: Option<JournalPart>,
 }
 
 impl LogView {
@@ -40,6 +43,38 @@ impl LogView {
     /// # Errors
     /// As [`recovery::look`]. Damage is none: what stands before it is shown.
     pub fn look(
+        fs: Arc<dyn FileSystem>,
+        dir: &Path,
+        unconfirmed: bool,
+    ) -> Result<Self, RecoverError> {
+        let journal = JournalView::around(&*fs, dir).map_err(|error| {
+            RecoverError::io("reading the journal", error.path(), 0)(io::Error::other(
+                error.clone(),
+            ))
+        })?;
+        Ok(Self::look_at_files(fs, dir, unconfirmed)?.with_journal(&journal))
+    }
+
+    /// Shows also the log's records in the journal. Read that first: a running node moves records from there to the files.
+    #[must_use]
+    pub fn with_journal(mut self, journal: &JournalView) -> Self {
+        let end = self.look.end();
+        self.journal = journal.part(&*self.fs, &self.dir, (self.look.id, end.next));
+        self.journal.take_if(|_| self.look.damage.is_some());
+        if let Some(part) = &self.journal {
+            self.look.damage.clone_from(&part.damage);
+            self.end =
+                if part.vouched >= end.next || part.damage.is_some() { end } else { self.end };
+        }
+        self.look.damage = self.look.damage.or_else(|| journal.damage.clone());
+        self
+    }
+
+    /// As [`Self::look`], without the journal: that is read once for a look at many logs.
+    ///
+    /// # Errors
+    /// As [`Self::look`].
+    pub fn look_at_files(
         fs: Arc<dyn FileSystem>,
         dir: &Path,
         unconfirmed: bool,
@@ -62,7 +97,15 @@ impl LogView {
             Some(tail) if !unconfirmed && look.damage.is_none() => tail.vouched,
             _ => look.end(),
         };
-        Ok(Self { fs, dir: dir.to_path_buf(), look, end, headers, shows_unconfirmed: unconfirmed })
+        Ok(Self {
+            fs,
+            dir: dir.to_path_buf(),
+            look,
+            end,
+            headers,
+            shows_unconfirmed: unconfirmed,
+            journal: None,
+        })
     }
 
     /// Another look at the same log.
@@ -115,7 +158,9 @@ impl LogView {
     /// What the records take.
     #[must_use]
     pub fn held(&self) -> super::Held {
-        super::Held::in_files(&*self.fs, &self.look)
+        let held = super::Held::in_files(&*self.fs, &self.look);
+        let bytes = self.journal.as_ref().map_or(0, |part| part.bytes_from(self.look.end().next));
+        held.and(super::Held { bytes, exact: true })
     }
 
     /// As [`Log::offset_for_time`](crate::Log::offset_for_time), with a clock that shows `now`.
@@ -123,9 +168,13 @@ impl LogView {
     /// # Errors
     /// Of reading the files.
     pub fn offset_for_time(&self, millis: u64, now: u64) -> Result<Offset, ReadError> {
-        let found =
-            TimeSeek { millis, now, ignores_truncated: false }.find(self, |_| None, |_, _| {})?;
-        Ok(found.unwrap_or(self.end()))
+        let seek = TimeSeek { millis, now, ignores_truncated: false };
+        let found = seek.find(self, |_| None, |_, _| {})?;
+        let found = found.unwrap_or(self.end.next);
+        let journaled = (found.0..).map_while(|offset| self.journaled(Offset(offset)));
+        let stamps =
+            journaled.map(|record| record.header.millis).take_while(|_| found >= self.end.next);
+        Ok(seek.among(found, stamps))
     }
 
     /// The log's directory.
@@ -149,13 +198,27 @@ impl LogView {
     /// The offset behind the last record that is shown.
     #[must_use]
     pub fn end(&self) -> Offset {
-        self.end.next
+        let shown = |part: &JournalPart| {
+            if self.shows_unconfirmed || part.damage.is_some() { part.end } else { part.vouched }
+        };
+        self.journal.as_ref().map(shown).unwrap_or_default().max(self.end.next)
+    }
+
+    /// A record that is shown, and that the files do not show.
+    pub(super) fn journaled(&self, offset: Offset) -> Option<Found<'_>> {
+        let record = self.journal.as_ref()?.records.get(offset).filter(|_| offset < self.end())?;
+        Some(record.found(offset))
+    }
+
+    /// Whether the log's newest records may be in a journal.
+    pub(super) fn has_journal(&self) -> bool {
+        JournalView::data_dir_of(&*self.fs, &self.dir).is_some()
     }
 
     /// The offset behind the last record that is there, known to be durable or not.
     #[must_use]
     pub fn tail(&self) -> Offset {
-        self.look.end().next
+        self.journal.as_ref().map_or(self.look.end().next, |part| part.end)
     }
 
     /// How many records are there that are not shown.
@@ -168,6 +231,7 @@ impl LogView {
     #[must_use]
     pub fn unconfirmed(&self) -> u64 {
         let durable = self.look.tail.map_or(self.end.next, |tail| tail.vouched.next);
+        let durable = self.journal.as_ref().map_or(durable, |part| part.vouched.max(durable));
         self.end().0.saturating_sub(durable.0)
     }
 

@@ -117,7 +117,10 @@ impl Shared {
         let mut result = Ok(());
         // No more is staged from here on, or this would wait for as long as somebody appends.
         self.lock().closing = Some(why.clone());
+        self.wait_for_journal();
         if !matches!(why, Stopped::Deleted) {
+            // What its files do not take stays in the journal.
+            self.write_out_now();
             let mut state = self.lock();
             while matches!(state.status, Status::Open) && !state.chunks.is_empty() {
                 state = if state.leader { self.wait_for_leader(state) } else { self.lead(state) };
@@ -135,6 +138,7 @@ impl Shared {
         if !matches!(state.status, Status::Stopped(Stopped::Closed | Stopped::Deleted)) {
             state = self.stop_quietly(state, why);
         }
+        self.leave_to_journal(&mut state);
         state.active = None;
         state.lock = None;
         state.to_heal = None;

@@ -18,6 +18,9 @@ use std::time::Duration;
 /// bytes that are further than the window before the end is always vouched for by a checkpoint.
 const CHECKPOINT_EVERY: u64 = WINDOW / 2;
 
+/// A commit of the journal with fewer bytes may wait a little for more.
+const SMALL_COMMIT: u64 = 16 << 10;
+
 /// A commit that failed.
 #[derive(Debug)]
 pub(super) struct Failed {
@@ -98,6 +101,9 @@ impl Shared {
                 state.leader = false;
                 return state;
             };
+            let appends = &mut state.entries.appends;
+            let count = appends.partition_point(|(end, ..)| *end <= job.chunk.end);
+            let appends = Vec::from_iter(appends.drain(..count));
             drop(state);
             let started = self.clock.elapsed();
             let mut result = self.write(job);
@@ -105,6 +111,10 @@ impl Shared {
             if let Ok(written) = &mut result {
                 // Before a reader is told that there is more.
                 self.recent.keep(&mut written.chunk, ended);
+                // Before a ticket says that these records can be read.
+                for (_, log, end) in appends {
+                    log.upgrade().inspect(|log| log.confirm(end));
+                }
             }
             state = self.lock();
             let mut done = None;
@@ -141,8 +151,13 @@ impl Shared {
 
     /// See [`Gather::waits`](super::gather::Gather::waits).
     pub(super) fn gathers(&self, state: &mut State) -> Option<Duration> {
-        let State { gather, sync_time, .. } = state;
-        if self.gather_enabled { gather.waits(*sync_time, || self.clock.elapsed()) } else { None }
+        let is_small = |chunk: &Chunk| self.is_journal && chunk.record_bytes < SMALL_COMMIT;
+        let (State { gather, sync_time, chunks, .. }, now) = (state, || self.clock.elapsed());
+        let waits = self.gather_enabled.then(|| gather.waits(*sync_time, now))?;
+        waits.or_else(|| {
+            chunks.front().filter(|chunk| is_small(chunk))?;
+            gather.waits_for_others(*sync_time, now())
+        })
     }
 
     fn take_job(&self, state: &mut State) -> Option<Job> {
@@ -420,6 +435,10 @@ impl Shared {
         state.durable = chunk.end;
         self.durable_seen.store(chunk.end.0, Ordering::Release);
         state.durable_millis = chunk.millis;
+        if !state.journaled.is_empty() {
+            state.journaled.written_up_to(chunk.end);
+        }
+        state.note_settled();
         chunk.segment.durable.store(end_position, Ordering::Release);
         if let Some(active) = &mut state.active
             && active.segment.id == chunk.segment.id
@@ -492,7 +511,7 @@ impl Shared {
     }
 
     /// Tells those who wait for room or for records.
-    fn tell(&self, state: &State) {
+    pub(super) fn tell(&self, state: &State) {
         if state.want_room > 0 {
             self.room.notify_all();
         }

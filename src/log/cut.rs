@@ -46,13 +46,17 @@ impl Log {
 }
 
 impl Shared {
-    /// Runs `work` as the leader of a healthy log in which nothing is staged. The caller holds `pausing`.
+    /// Runs `work` as the leader of a healthy log whose files have all its records. Those of the journal are written as `class`. The
+    /// caller holds `pausing`.
     pub(super) fn paused(
         self: &Arc<Self>,
+        class: WriteClass,
         work: impl FnOnce() -> Result<(), TruncateError>,
     ) -> Result<(), TruncateError> {
+        self.lock().is_paused = true;
+        self.wait_for_journal();
+        let written = self.write_out(self.lock(), class).map(drop);
         let mut state = self.lock();
-        state.is_paused = true;
         while state.leader || !state.chunks.is_empty() {
             state = if state.leader { self.wait_for_leader(state) } else { self.lead(state) };
         }
@@ -63,7 +67,7 @@ impl Shared {
         let ready = match (&state.status, &state.closing, &state.heal_error) {
             (Status::Stopped(why), ..) | (_, Some(why), _) => Err(why.clone().into()),
             (.., Some(error)) => Err(error.clone().into()),
-            _ => Ok(()),
+            _ => written.map_err(|error| self.disk_error(error).into()),
         };
         drop(state);
         let result = ready.and_then(|()| work());
@@ -76,14 +80,23 @@ impl Shared {
 
     fn cut(self: &Arc<Self>, mut cut: Cut) -> Result<(), TruncateError> {
         let _one_at_a_time = self.pausing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.paused(|| {
+        self.paused(WriteClass::Coordination, || {
             let truncating = self.truncating.lock().unwrap_or_else(PoisonError::into_inner);
             let state = self.lock();
             if !cut.is_reset && cut.at >= state.durable {
                 return Ok(());
             }
             cut.is_reset |= cut.at <= state.head();
+            let (has_entries, tag) =
+                (state.journaled.records.newest.is_some(), state.journaled.records.tag);
             drop(state);
+            if let Some(journal) = self
+                .journal
+                .as_ref()
+                .filter(|_| has_entries && !planted::is(Fault::CutKeepsJournalEntries))
+            {
+                journal.void(&self.name, tag)?;
+            }
             self.make_id()?;
             let want = Want {
                 class: SizeClass::Tiny,
@@ -177,6 +190,7 @@ impl Shared {
         state.active = Some(Active::new(Arc::clone(&segment)));
         state.segments.push_back(segment);
         state.was_cut = true;
+        state.journaled.confirmed = Offset::ZERO;
         state.readers.cut(cut.at);
         state.wake_readers();
         state.pinned.retain(|of| of.strong_count() > 0);

@@ -70,7 +70,7 @@ impl State {
         Shared::check_readable(self)?;
         match cut.get() {
             Some(from) if from < wanted => Err(ReadError::Dropped { wanted, from }),
-            _ => Ok(self.durable > wanted),
+            _ => Ok(self.confirmed() > wanted),
         }
     }
 }

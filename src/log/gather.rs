@@ -65,6 +65,15 @@ impl Gather {
         }
     }
 
+    /// How long a small commit of the journal waits in any case, if the last one had four writers or more. They are independent and
+    /// arrive at all times, so a short wait saves requests to the device.
+    pub(crate) fn waits_for_others(&self, sync_time: Duration, now: Duration) -> Option<Duration> {
+        let until = self.released_at + (sync_time / 4).min(MAX);
+        until
+            .checked_sub(now)
+            .filter(|left| self.half >= 2 && self.returning > 0 && !left.is_zero())
+    }
+
     /// How long whoever could lead a commit now waits instead; `None` if it leads. The last writer that is back leads at
     /// once: nobody is woken for it. Not for a single writer: it is back when its own append leads.
     pub(crate) fn waits(
@@ -130,6 +139,18 @@ mod tests {
             gather.came_back(sync, || micros(back_at));
             assert!(gather.waits(sync, || micros(back_at)).is_some(), "after {back_at} µs");
         }
+    }
+
+    #[test]
+    fn the_journal_waits_a_quarter_of_a_sync_for_as_many_writers_as_it_has_released() {
+        let mut gather = Gather::default();
+        gather.released(3, micros(0));
+        assert_eq!(gather.waits_for_others(SYNC, micros(100)), None);
+        gather.released(4, micros(0));
+        assert_eq!(gather.waits_for_others(SYNC, micros(100)), Some(micros(400)));
+        assert_eq!(gather.waits_for_others(SYNC, micros(500)), None);
+        (0..4).for_each(|_| gather.came_back(SYNC, || micros(50)));
+        assert_eq!(gather.waits_for_others(SYNC, micros(100)), None);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod at;
+mod atomic;
 mod buffer;
 mod checkpoint;
 mod commit;
@@ -12,6 +13,9 @@ mod follow;
 mod gather;
 mod heal;
 mod index;
+mod journal;
+mod journal_upkeep;
+mod journaled;
 mod offer;
 mod open;
 mod place;
@@ -34,17 +38,19 @@ mod ticket;
 mod truncate;
 mod usage;
 
+pub use atomic::AtomicCommit;
 pub(crate) use buffer::BufferPool;
 pub(crate) use counts::CommitCounts;
 pub use counts::CommitStats;
 pub(crate) use fill::Committing;
 pub(crate) use index::Indexes;
+pub(crate) use journal::{Journal, Sharing};
 pub use offer::Commit;
-pub(crate) use open::Parts;
+pub(crate) use open::{MakeDir, Parts};
 pub use read::Reader;
 pub(crate) use recent::RecentBudget;
 pub use retain::Retention;
-pub use ticket::Ticket;
+pub use ticket::{Dependency, Ticket};
 
 use crate::clock::Clock;
 use crate::error::{AppendError, ReadError, Stopped, TruncateError};
@@ -180,6 +186,12 @@ pub(crate) trait Helper: Debug + Send + Sync {
     /// Calls [`Shared::prepare`] soon.
     fn prepare(&self, log: Arc<Shared>);
 
+    /// Calls [`Shared::write_out_scheduled`] when no commit waits.
+    fn write_out(&self, log: Arc<Shared>);
+
+    /// Calls [`Journal::keep_up`] soon.
+    fn keep_up_journal(&self, journal: Arc<Journal>);
+
     /// Lets the worker look at a log in its next turn. Called under the log's lock.
     fn look_after(&self, log: &LogName);
 
@@ -211,6 +223,11 @@ pub(crate) struct Shared {
     counts: Arc<CommitCounts>,
     committing: Arc<Committing>,
     recent: Recent,
+    /// That of its data directory, unless the log is on another device or `is_journal`.
+    journal: Option<Arc<Journal>>,
+    is_journal: bool,
+    /// Makes its directory, if that is left until its first file.
+    make_dir: Mutex<Option<MakeDir>>,
     state: Mutex<State>,
     /// Held by calls that may hold appends back.
     pausing: Mutex<()>,
@@ -435,13 +452,15 @@ impl Log {
     /// The offset that the next record will have if nothing fails before it.
     #[must_use]
     pub fn tail(&self) -> Offset {
-        self.shared.lock().next
+        let mut state = self.shared.lock();
+        self.shared.forget_failed(&mut state);
+        state.tail()
     }
 
     /// Below this offset all is durable and can be read.
     #[must_use]
     pub fn durable(&self) -> Offset {
-        self.shared.peek().durable
+        self.shared.peek().confirmed()
     }
 
     /// Its sizes. The held bytes of segments that were sealed before the log was opened count as full files.
@@ -449,7 +468,7 @@ impl Log {
     pub fn bytes(&self) -> LogBytes {
         let state = self.shared.peek();
         LogBytes {
-            held: state.held(),
+            held: state.held() + state.journaled.bytes,
             on_disk: state.segments.iter().map(|segment| segment.len()).sum(),
         }
     }
@@ -457,7 +476,8 @@ impl Log {
     /// Bytes that it can still take without a new file. Under disk pressure the node may free them.
     #[must_use]
     pub fn room(&self) -> u64 {
-        self.shared.lock().space_left().map_or(0, |(_, left)| left)
+        let state = self.shared.lock();
+        state.space_left().map_or(0, |(_, left)| left.saturating_sub(state.unstaged_bytes()))
     }
 
     /// Its segments, oldest first.
@@ -499,7 +519,14 @@ impl Log {
     /// it is next opened.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        matches!(self.shared.lock().status, Status::Open)
+        let mut state = self.shared.lock();
+        self.shared.forget_failed(&mut state);
+        matches!(state.status, Status::Open) && !state.journaled.is_in_doubt
+    }
+
+    /// Says that an [`AtomicCommit`] is likely to depend on the next appends. They then go to the journal if they can.
+    pub fn expect_dependent_commit(&self) {
+        self.shared.journal.iter().for_each(|journal| journal.prefer());
     }
 
     /// Why the log takes no appends; `None` while it does.
@@ -529,24 +556,12 @@ impl Future for AppendFuture<'_> {
     type Output = Result<Ticket, AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let shared = Arc::clone(&self.log.shared);
-        let prepares = {
-            let state = shared.lock();
-            if self.seen.is_some_and(|seen| state.prepares > seen)
-                && let Some((class, error)) = &state.prepare_error
-                // A file that is refused to one class of writes is not refused to another.
-                && class.is_none_or(|class| class == self.permit.class())
-            {
-                return Poll::Ready(self.log.counted(Err(error.clone())));
-            }
-            state.prepares
-        };
-        match shared.try_append(&self.permit, self.records, self.first, Some(context.waker())) {
-            Err(AppendError::Busy) => {
-                self.seen = Some(prepares);
-                Poll::Pending
-            }
-            other => Poll::Ready(self.log.counted(other)),
+        let Self { log, permit, records, first, seen } = &mut *self;
+        let prepared = log.shared.check_prepared(seen, permit.class());
+        let waker = Some(context.waker());
+        match prepared.and_then(|()| log.shared.try_append(permit, records, *first, waker)) {
+            Err(AppendError::Busy) => Poll::Pending,
+            other => Poll::Ready(log.counted(other)),
         }
     }
 }

@@ -3,16 +3,22 @@
 use super::gather::Gather;
 use super::recent::{Recent, RecentBudget};
 use super::state::{Active, Segment, State, Status};
-use super::{BufferPool, CommitCounts, Committing, Helper, Indexes, Log, LogOptions, Shared};
+use super::{
+    BufferPool, CommitCounts, Committing, Helper, Indexes, Journal, Log, LogOptions, Shared,
+};
 use crate::clock::Clock;
-use crate::error::{DiskError, OpenError, Stopped};
+use crate::error::{Damage, DiskError, OpenError, Stopped};
 use crate::format::RECORDS_POSITION;
+use crate::format::journal::Tag;
 use crate::format::name::LogName;
 use crate::fs::{FileSystem, Lock};
 use crate::permit::Gate;
-use crate::recovery::{self, Context, NotSynced, RecoverError, Recovered, SegmentInfo, Tail};
+use crate::recovery::{
+    self, Context, NotSynced, RecoverError, Recovered, RecoveryReport, SegmentInfo, Tail,
+};
 use crate::segment::{Files, SegmentSource};
 use crate::types::{LogId, Offset, WriteClass};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex};
@@ -37,15 +43,19 @@ pub(crate) struct Parts {
     pub(crate) counts: Arc<CommitCounts>,
     pub(crate) committing: Arc<Committing>,
     pub(crate) recent: Arc<RecentBudget>,
+    pub(crate) journal: Option<Arc<Journal>>,
     /// The data directory's lock: held until the log can write no more, also when the node is gone before.
     pub(crate) lock: Arc<dyn Lock>,
 }
 
+/// Makes a directory and its name durable, for a write of some class.
+pub(crate) struct MakeDir(pub(crate) Box<dyn Fn(WriteClass) -> Result<(), DiskError> + Send>);
+
 impl Shared {
-    /// Recovers the log in `parts.dir`; `sync_above` makes the names above it durable.
+    /// Recovers the log in `parts.dir`; `sync_names` makes the names in it and above it durable.
     pub(crate) fn open(
         parts: Parts,
-        sync_above: impl FnOnce() -> Result<(), NotSynced>,
+        sync_names: impl FnOnce() -> Result<(), NotSynced>,
         options: LogOptions,
     ) -> Result<Log, OpenError> {
         // Before recovery, which gives the file its length again. It also tells why a log cannot be looked at.
@@ -55,22 +65,34 @@ impl Shared {
         {
             return Err(error);
         }
+        let gate = Arc::clone(&parts.gate);
+        let mut shared = Self::new(parts, options.small);
         let mut shortened = None;
-        let note = |look: &recovery::Look| shortened = cut_file(look).map(Box::new);
-        let context = Context { fs: &*parts.fs, source: &*parts.source, clock: &*parts.clock };
-        let recovered = match recovery::recover_and_show(&context, &parts.dir, sync_above, note) {
-            Err(RecoverError::Folder { .. }) => {
-                let reason = "it is a folder of other logs".to_owned();
-                return Err(OpenError::NameTaken { name: parts.name, reason });
-            }
-            other => other?,
-        };
-        let report = recovered.report.clone();
-        tracing::debug!(log = %parts.name, ?report, "recovered");
-        let state = state(&parts, recovered);
-        let durable_seen = AtomicU64::new(state.durable.0);
+        let (mut state, report) = shared.recover(sync_names, |look| {
+            shortened = cut_file(look).map(Box::new);
+            shared.check_end(look);
+        })?;
+        shared.shortened = shortened;
+        shared.durable_seen = state.durable.0.into();
+        let shared = Arc::new(shared);
+        // The journal's upkeep can find the log from here on, and waits for this lock.
+        let mut locked = shared.peek();
+        std::mem::swap(&mut *locked, &mut state);
+        shared.take_from_journal(&mut locked);
+        drop(locked);
+        shared.helper.look_after(&shared.name);
+        Ok(Log { shared, gate, report: Arc::new(report), guard: None })
+    }
 
-        let shared = Self {
+    /// The log of a journal, without records. It touches the disk only when it is recovered or appended to.
+    pub(crate) fn of_journal(parts: Parts, make_dir: Option<MakeDir>) -> Arc<Self> {
+        Arc::new(Self { is_journal: true, make_dir: make_dir.into(), ..Self::new(parts, true) })
+    }
+
+    fn new(parts: Parts, is_small: bool) -> Self {
+        let mut state = State::new(VecDeque::new(), Offset::ZERO, 0, Status::Open);
+        state.lock = Some(parts.lock);
+        Self {
             record_max: parts.record_max,
             sizes: parts.source.sizes(),
             device: parts.gate.device(),
@@ -83,31 +105,59 @@ impl Shared {
             buffers: parts.buffers,
             indexes: parts.indexes,
             helper: parts.helper,
-            is_small: options.small.into(),
-            shortened,
+            is_small: is_small.into(),
+            shortened: None,
             pausing: Mutex::default(),
             gather_enabled: parts.gather,
             direct: AtomicBool::new(parts.direct),
             counts: parts.counts,
             committing: parts.committing,
             recent: Recent::new(parts.recent),
+            journal: parts.journal,
+            is_journal: false,
+            make_dir: Mutex::default(),
             state: Mutex::new(state),
             rolling: Mutex::default(),
             truncating: Mutex::default(),
             told_retired: AtomicBool::new(false),
             is_at_rest: AtomicBool::new(false),
             committed: Default::default(),
-            durable_seen,
+            durable_seen: AtomicU64::new(0),
             room: Condvar::new(),
             readable: Condvar::new(),
+        }
+    }
+
+    /// Gives the state that the log's files have. `show` sees them before anything is changed.
+    pub(super) fn recover(
+        &self,
+        sync_names: impl FnOnce() -> Result<(), NotSynced>,
+        show: impl FnOnce(&mut recovery::Look),
+    ) -> Result<(State, RecoveryReport), OpenError> {
+        let context = Context { fs: &*self.fs, source: &*self.source, clock: &*self.clock };
+        let recovered = match recovery::recover_and_show(&context, &self.dir, sync_names, show) {
+            Err(RecoverError::Folder { .. }) => {
+                let reason = "it is a folder of other logs".to_owned();
+                return Err(OpenError::NameTaken { name: self.name.clone(), reason });
+            }
+            other => other?,
         };
-        shared.helper.look_after(&shared.name);
-        Ok(Log {
-            shared: Arc::new(shared),
-            gate: parts.gate,
-            report: Arc::new(report),
-            guard: None,
-        })
+        let report = recovered.report.clone();
+        tracing::debug!(log = %self.name, ?report, "recovered");
+        Ok((state(self, recovered), report))
+    }
+
+    /// A record in the journal shows that all before it were durable. If the files end earlier, that end is no torn write.
+    fn check_end(&self, look: &mut recovery::Look) {
+        let (end, tag) = (look.end(), look.id.map(Tag::of));
+        let first = self.journal.as_ref().and_then(|journal| journal.first_of(&self.name, tag));
+        if let Some((last, first)) =
+            look.segments.last().zip(first.filter(|first| *first > end.next))
+        {
+            let detail = format!("the records end here, and the journal goes on at {first}").into();
+            let (file, position, offset) = (last.path.clone(), end.position, Some(end.next));
+            look.damage.get_or_insert(Damage { file, position, offset, detail });
+        }
     }
 
     /// Applies options to a log that is open already.
@@ -125,7 +175,7 @@ fn cut_file(look: &recovery::Look) -> Option<OpenError> {
     (len < *capacity).then(|| OpenError::Cut { path: path.clone(), len, capacity: *capacity })
 }
 
-fn state(parts: &Parts, recovered: Recovered) -> State {
+fn state(shared: &Shared, recovered: Recovered) -> State {
     let (end, next, millis, status) = match recovered.tail {
         Tail::Empty => (0, Offset::ZERO, 0, Status::Open),
         Tail::Open { position, next, millis } => (position, next, millis, Status::Open),
@@ -139,13 +189,13 @@ fn state(parts: &Parts, recovered: Recovered) -> State {
     let id = recovered.id;
     let last = recovered.segments.len().saturating_sub(1);
     let segments = recovered.segments.into_iter().enumerate().filter_map(|(at, info)| {
-        Some(Arc::new(segment(parts, id?, info, (at == last).then_some(end))))
+        Some(Arc::new(segment(shared, id?, info, (at == last).then_some(end))))
     });
     let mut state = State::new(segments.collect(), next, millis, status);
     state.id = id;
     state.readers.had_unvouched = recovered.report.records_past_vouched > 0;
-    state.lock = Some(Arc::clone(&parts.lock));
-    state.last_append = parts.clock.elapsed();
+    state.lock = shared.peek().lock.clone();
+    state.last_append = shared.clock.elapsed();
     if let Status::Open = state.status {
         state.active = state.segments.back().cloned().map(Active::new);
     }
@@ -153,18 +203,18 @@ fn state(parts: &Parts, recovered: Recovered) -> State {
 }
 
 /// `end` is known of the last one only.
-fn segment(parts: &Parts, log: LogId, info: SegmentInfo, end: Option<u64>) -> Segment {
+fn segment(shared: &Shared, log: LogId, info: SegmentInfo, end: Option<u64>) -> Segment {
     let (len, lacks_blocks) = match end {
         Some(_) => {
-            (info.capacity, parts.fs.open_read(&info.path).is_ok_and(|file| !file.owns_blocks()))
+            (info.capacity, shared.fs.open_read(&info.path).is_ok_and(|file| !file.owns_blocks()))
         }
         None => (
-            parts.fs.metadata(&info.path).map_or(u64::MAX, |file| file.len).min(info.capacity),
+            shared.fs.metadata(&info.path).map_or(u64::MAX, |file| file.len).min(info.capacity),
             false,
         ),
     };
     let segment = Segment {
-        id: parts.files.new_id(),
+        id: shared.files.new_id(),
         path: info.path,
         log,
         base: info.base,
@@ -190,12 +240,7 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, end: Option<u64>) -> Se
 }
 
 impl State {
-    fn new(
-        segments: std::collections::VecDeque<Arc<Segment>>,
-        next: Offset,
-        millis: u64,
-        status: Status,
-    ) -> Self {
+    fn new(segments: VecDeque<Arc<Segment>>, next: Offset, millis: u64, status: Status) -> Self {
         Self {
             status,
             closing: None,
@@ -205,7 +250,7 @@ impl State {
             id: None,
             lock: None,
             segments,
-            retired: std::collections::VecDeque::new(),
+            retired: VecDeque::new(),
             pinned: Vec::new(),
             truncated: Offset::ZERO,
             next,
@@ -213,9 +258,9 @@ impl State {
             millis,
             durable_millis: millis,
             active: None,
-            chunks: std::collections::VecDeque::new(),
+            chunks: VecDeque::new(),
             in_flight: 0,
-            reserved: std::collections::VecDeque::new(),
+            reserved: VecDeque::new(),
             opening: None,
             wanted: None,
             retained_bytes: None,
@@ -245,6 +290,8 @@ impl State {
             prepare_scheduled: false,
             last_append: Duration::ZERO,
             wakers: Vec::new(),
+            journaled: Default::default(),
+            entries: Default::default(),
         }
     }
 }

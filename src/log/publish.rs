@@ -2,12 +2,12 @@
 
 use super::{Appended, Log, NewRecord, Ticket};
 use crate::error::{AppendError, PublishError};
-use crate::permit::{Decision, PermitError};
+use crate::permit::{Decision, Permit, PermitError};
 use crate::types::WriteClass;
 use std::task::Poll;
 use std::time::Duration;
 
-fn size(records: &[NewRecord<'_>]) -> u64 {
+pub(super) fn size(records: &[NewRecord<'_>]) -> u64 {
     records.iter().map(|new| (new.headers.len() + new.payload.len()) as u64).sum()
 }
 
@@ -24,7 +24,19 @@ impl Log {
         class: WriteClass,
         records: &[NewRecord<'_>],
     ) -> Result<Appended, PublishError> {
-        let bytes = size(records);
+        self.with_permit(class, size(records), |permit| {
+            self.shared.append_and_wait(permit, records)
+        })
+    }
+
+    /// Calls `append` with a permit, after any delay, and again if that has expired.
+    #[inline]
+    pub(super) fn with_permit<T>(
+        &self,
+        class: WriteClass,
+        bytes: u64,
+        append: impl Fn(Permit) -> Result<T, PublishError>,
+    ) -> Result<T, PublishError> {
         loop {
             let permit = match self.admit(class, bytes) {
                 Decision::Admit(permit) => permit,
@@ -34,7 +46,7 @@ impl Log {
                 }
                 Decision::Refuse(limited) => return Err(limited.into()),
             };
-            match self.shared.append_and_wait(permit, records) {
+            match append(permit) {
                 // It stood before a full staging buffer, or slept, for longer than what was said then is good for.
                 Err(PublishError::Append(AppendError::Permit(PermitError::Expired))) => {}
                 Err(PublishError::Append(AppendError::Limited(limited))) => {
@@ -72,8 +84,19 @@ impl Log {
         class: WriteClass,
         records: &[NewRecord<'_>],
     ) -> Result<Ticket, PublishError> {
+        self.with_permit_async(class, size(records), |permit| self.append_async(permit, records))
+            .await
+    }
+
+    /// As [`Self::with_permit`]. `append` counts its own refusals.
+    pub(super) async fn with_permit_async<T, F: Future<Output = Result<T, AppendError>>>(
+        &self,
+        class: WriteClass,
+        bytes: u64,
+        append: impl Fn(Permit) -> F,
+    ) -> Result<T, PublishError> {
         loop {
-            let permit = match self.admit(class, size(records)) {
+            let permit = match self.admit(class, bytes) {
                 Decision::Admit(permit) => permit,
                 Decision::Delay { wait, permit } => {
                     self.sleep(wait).await;
@@ -81,7 +104,7 @@ impl Log {
                 }
                 Decision::Refuse(limited) => return Err(limited.into()),
             };
-            match self.append_async(permit, records).await {
+            match append(permit).await {
                 Err(AppendError::Permit(PermitError::Expired)) => {}
                 Err(AppendError::Limited(limited)) => return Err(limited.into()),
                 other => return Ok(other?),

@@ -51,7 +51,7 @@ impl Shared {
     pub(super) fn reader(self: &Arc<Self>, from: Offset) -> Result<Reader, ReadError> {
         let mut state = self.lock();
         Self::check_readable(&state)?;
-        let (end, cut) = (state.durable, state.readers.watch_cuts());
+        let (end, cut) = (state.confirmed(), state.readers.watch_cuts());
         if from > end {
             state.check_none_hidden()?;
             return Err(ReadError::Beyond { wanted: from, end });
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Blocks until a record at `offset` is durable, at most `timeout`.
-    fn wait_for(
+    fn wait_until(
         &self,
         offset: Offset,
         cut: &CutSince,
@@ -271,7 +271,17 @@ impl Reader {
         loop {
             let is_within = self.walker.is_within() && self.cut.get().is_none();
             if !is_within && !self.turn()? {
-                return self.walker.log().at_end().map(|()| None);
+                let (state, offset) = (self.walker.log().lock(), self.position());
+                // It may have been written out since the files were looked at.
+                if self.cut.get().is_some() || offset < state.durable && !state.segments.is_empty()
+                {
+                    continue;
+                }
+                let record = state.journaled.get(offset).cloned();
+                drop(state);
+                let Some(record) = record else { return self.walker.log().at_end().map(|()| None) };
+                self.walker.go_to(offset.plus(1));
+                return Ok(take.take().map(|take| take(&record.found(offset))));
             }
             match self.walker.next_with(|found| take.take().map(|take| take(found))) {
                 Ok(taken) => return Ok(taken.flatten()),
@@ -334,7 +344,7 @@ impl Reader {
     /// If the log was closed or deleted; [`ReadError::Dropped`]; [`Stopped::ReadOnly`] as from [`Reader::next`].
     pub fn wait(&self, timeout: Duration) -> Result<bool, ReadError> {
         Ok(self.has_open_record()
-            || self.walker.log().wait_for(self.position(), &self.cut, timeout)?)
+            || self.walker.log().wait_until(self.position(), &self.cut, timeout)?)
     }
 
     /// Waits for a next record without a thread, on any runtime. Safe to cancel.

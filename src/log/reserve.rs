@@ -1,9 +1,9 @@
 //! A log has its next file before it needs it: taken for a batch that lacks one, or early, by the worker.
 
-use super::Shared;
 use super::place::{Demand, Missing};
 use super::reserved::Reserved;
 use super::state::{State, Status};
+use super::{MakeDir, Shared};
 use crate::error::{AppendError, DiskContext, DiskError, Stopped};
 use crate::segment::{TakeError, Want};
 use crate::types::{Level, LogId, SizeClass, WriteClass};
@@ -41,6 +41,10 @@ impl Shared {
             return Err(Stopped::Closed.into());
         };
         self.make_id()?;
+        let mut make_dir = self.make_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        make_dir.iter().try_for_each(|MakeDir(make)| make(purpose))?;
+        *make_dir = None;
+        drop(make_dir);
         // Somebody else has taken one meanwhile, and perhaps begun it: the caller looks again. One more would lie idle, and all
         // who need a file would wait while it is made.
         if self.lock().taken != taken {
@@ -91,11 +95,35 @@ impl Shared {
     /// Gives the log its identity, before its first file.
     pub(super) fn make_id(&self) -> Result<(), DiskError> {
         if self.lock().id.is_none() {
-            let mut id = [0; 16];
-            self.fs.random(&mut id).disk("make an identity for", &self.dir)?;
-            self.lock().id.get_or_insert(LogId(id));
+            let id = self.new_id()?;
+            self.lock().id.get_or_insert(id);
         }
         Ok(())
+    }
+
+    pub(super) fn new_id(&self) -> Result<LogId, DiskError> {
+        let mut id = [0; 16];
+        self.fs.random(&mut id).disk("make an identity for", &self.dir)?;
+        Ok(LogId(id))
+    }
+
+    /// Fails if the worker could not prepare what a task has asked for since the last call. `seen` counts the worker's tries.
+    pub(super) fn check_prepared(
+        &self,
+        seen: &mut Option<u64>,
+        class: WriteClass,
+    ) -> Result<(), AppendError> {
+        let state = self.lock();
+        let has_tried = seen.replace(state.prepares).is_some_and(|seen| state.prepares > seen);
+        match &state.prepare_error {
+            // A file that is refused to one class of writes is not refused to another.
+            Some((refused, error))
+                if has_tried && refused.is_none_or(|refused| refused == class) =>
+            {
+                Err(error.clone())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// At three quarters of a file the next one is asked for, so that a roll finds it ready.

@@ -55,7 +55,11 @@ impl Shared {
 
     /// Gives back all files that wait to be begun.
     pub(super) fn give_back_reserved(&self) {
-        let reserved = std::mem::take(&mut self.lock().reserved);
+        let mut state = self.lock();
+        // Its records in the journal count on them.
+        let reserved =
+            if state.journaled.is_empty() { std::mem::take(&mut state.reserved) } else { return };
+        drop(state);
         reserved.iter().for_each(|reserved| self.give_back(reserved));
     }
 

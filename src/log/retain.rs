@@ -8,7 +8,7 @@ use crate::error::{ReadError, TruncateError};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::{CHECKPOINT_POSITION, RECORDS_POSITION, SECTOR_LEN};
 use crate::segment::{Segments, Sought};
-use crate::types::{Level, Offset, SizeClass};
+use crate::types::{Level, Offset, SizeClass, WriteClass};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Log {
         if by_age.is_ok()
             && let Some((id, class)) = log.roll_due(retention, keep_from)?
         {
-            log.paused(|| {
+            log.paused(WriteClass::Replicate, || {
                 let last = log.lock().segments.back().filter(|last| last.id == id).cloned();
                 Ok(last.map_or(Ok(()), |last| log.roll(&last, class, false).1)?)
             })?;

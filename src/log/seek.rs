@@ -39,12 +39,34 @@ impl Log {
     /// # Errors
     /// Of reading the files.
     pub fn offset_for_time(&self, millis: u64) -> Result<Offset, ReadError> {
-        let found = self.shared.between_cuts(|| self.shared.seek_time(millis, false))?;
-        let state = self.shared.lock();
-        if found >= state.durable {
-            state.check_none_hidden()?;
-        }
-        Ok(found)
+        self.shared.between_cuts(|| {
+            loop {
+                let end = self.shared.peek().durable;
+                let (found, state) = (self.shared.seek_time(millis, false)?, self.shared.lock());
+                if found < end {
+                    return Ok(found);
+                }
+                // Unless records were written out meanwhile.
+                if end == state.durable {
+                    let stamps = state
+                        .journaled
+                        .records
+                        .from(end)
+                        .take_while(|(offset, _)| *offset < state.confirmed());
+                    let seek = TimeSeek {
+                        millis,
+                        now: self.shared.clock.unix_millis(),
+                        ignores_truncated: false,
+                    };
+                    let found = seek.among(found, stamps.map(|(_, record)| record.millis));
+                    return if found < state.confirmed() {
+                        Ok(found)
+                    } else {
+                        state.check_none_hidden().map(|()| found)
+                    };
+                }
+            }
+        })
     }
 
     /// The newest durable record; `None` if the log holds none. Blocks on the disk.
@@ -56,9 +78,11 @@ impl Log {
         self.shared.between_cuts(|| {
             loop {
                 let state = self.shared.lock();
-                let mut ends =
+                let ends =
                     (0..state.segments.len()).map(|at| (state.segments[at].base, state.end_of(at)));
-                let Some((_, end)) = ends.rfind(|(base, end)| base < end) else { return Ok(None) };
+                let journaled = (state.durable, state.confirmed());
+                let found = ends.chain([journaled]).rfind(|(base, end)| base < end);
+                let Some((_, end)) = found else { return Ok(None) };
                 drop(state);
                 match self.read_from(Offset(end.0 - 1)).and_then(|mut reader| reader.next()) {
                     Err(ReadError::Gone { .. }) => {}

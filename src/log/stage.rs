@@ -1,10 +1,12 @@
 //! Staging: offsets are assigned and records encoded into the buffers that commits write.
 
 use super::buffer::Buffer;
+use super::journal::Part;
 use super::place::{Fit, Missing, fit};
 use super::reserve::Lack;
 use super::reserved::Reserved;
 use super::state::{Active, Segment, State, Status};
+use super::ticket::Dependency;
 use super::{Appended, NewRecord, Shared, Ticket};
 use crate::error::{AppendError, DiskContext, DiskError, PublishError};
 use crate::format::header::Origin;
@@ -18,6 +20,7 @@ use crate::types::{Generation, Offset, SizeClass, WriteClass};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
 /// An estimate of how many bytes are encoded in the time that a thread needs to wake up.
@@ -40,6 +43,18 @@ pub(super) enum Need {
     Healing,
     /// Healing must be tried again.
     Heal,
+    /// Its records in the journal must be confirmed first.
+    Confirmation(Dependency),
+    /// The journal must heal first.
+    HealedJournal,
+}
+
+/// What an append does when it needs something.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Caller<'a> {
+    Blocks,
+    /// It has the node see to that, and gets [`AppendError::Busy`].
+    Polls(Option<&'a Waker>),
 }
 
 /// What a caller may decide of a batch in the log's place.
@@ -54,15 +69,15 @@ pub(super) struct Terms<'a> {
 /// A batch that has been checked against what does not change.
 #[derive(Debug)]
 pub(super) struct Batch<'a> {
-    terms: Terms<'a>,
+    pub(super) terms: Terms<'a>,
     pub(super) records: &'a [NewRecord<'a>],
     /// Bytes of all but the last: where the last one starts.
     before_last: u64,
-    total: u64,
+    pub(super) total: u64,
 }
 
 impl<'a> Batch<'a> {
-    fn check(
+    pub(super) fn check(
         records: &'a [NewRecord<'a>],
         terms: Terms<'a>,
         max: u64,
@@ -90,7 +105,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Length of each record with header and padding.
-    fn lens(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn lens(&self) -> impl Iterator<Item = u64> {
         self.records.iter().map(|new| record_len(new.headers.len(), new.payload.len()))
     }
 
@@ -128,7 +143,7 @@ impl Shared {
         records: &[NewRecord<'_>],
         terms: Terms<'_>,
     ) -> Result<Ticket, AppendError> {
-        self.append_locked(permit, records, terms).map(|(ticket, _)| ticket)
+        self.append_as(&permit, records, terms, Caller::Blocks).map(|(ticket, _)| ticket)
     }
 
     /// The same, and waits until the batch is durable. Takes the lock once where appending and waiting take it twice.
@@ -137,66 +152,112 @@ impl Shared {
         permit: Permit,
         records: &[NewRecord<'_>],
     ) -> Result<Appended, PublishError> {
-        let (ticket, state) = self.append_locked(permit, records, Terms::default())?;
-        Ok(ticket.wait_locked(self, state)?)
+        let staged = self.append_as(&permit, records, Terms::default(), Caller::Blocks);
+        drop(permit);
+        Ok(match staged? {
+            (ticket, Some(state)) => ticket.wait_locked(self, state)?,
+            (ticket, None) => ticket.wait()?,
+        })
     }
 
-    fn append_locked(
+    /// Gives the log's lock too, unless the batch went to the journal.
+    fn append_as(
         self: &Arc<Self>,
-        permit: Permit,
+        permit: &Permit,
         records: &[NewRecord<'_>],
         terms: Terms<'_>,
-    ) -> Result<(Ticket, MutexGuard<'_, State>), AppendError> {
-        let batch = self.admit(&permit, records, terms)?;
-        let mut waited = false;
+        caller: Caller<'_>,
+    ) -> Result<(Ticket, Option<MutexGuard<'_, State>>), AppendError> {
+        let (batch, class) = (self.admit(permit, records, terms)?, permit.class());
         let mut state = self.lock();
-        if batch.total >= LARGE {
-            state = self.let_commit_begin(state);
+        if let Some(journal) = self.journal_for(&mut state, &batch) {
+            drop(state);
+            if let Some(ticket) = journal.append(Part::new(self, &batch), permit, caller)? {
+                return Ok((ticket, None));
+            }
+            state = self.lock();
         }
-        {
+        if let Caller::Blocks = caller {
+            if batch.total >= LARGE {
+                state = self.let_commit_begin(state);
+            }
             let State { gather, sync_time, .. } = &mut *state;
             gather.came_back(*sync_time, || self.clock.elapsed());
         }
         loop {
-            match self.need(&state, &batch, permit.class())? {
-                Need::Nothing => {
-                    // What it was given for may be long past.
-                    if waited {
-                        permit.check_age(self.clock.elapsed())?;
-                    }
-                    let ticket = self.stage(&mut state, &batch, &permit)?;
-                    return Ok((ticket, state));
-                }
-                Need::Room if state.leader => {
-                    state.want_room += 1;
-                    state = Self::wait(&self.room, state);
-                    state.want_room -= 1;
-                }
-                // Whoever finds staging full commits, and waits for nobody: all others may be waiting too.
-                Need::Room if planted::is(Fault::AppendWaitsForNobody) => {
-                    return Err(AppendError::Busy);
-                }
-                Need::Room => state = self.lead(state),
-                Need::Healing => {
-                    state.want_room += 1;
-                    state = Self::wait(&self.room, state);
-                    state.want_room -= 1;
-                }
-                Need::Heal => {
-                    state = self.heal_again(state);
-                    if let Status::Unhealed = state.status {
-                        return Err(self.no_file_error(&state));
-                    }
-                }
-                Need::File(missing) => {
-                    let lack = Lack::new(missing, permit.class(), &state);
-                    drop(state);
-                    self.reserve(&lack)?;
-                    state = self.lock();
-                }
-                Need::Tail => state = self.load_tail(state)?,
+            match self.need_for_file(&mut state, &batch, class)? {
+                Need::Nothing => break,
+                need => state = self.wait_for(state, need, class, caller)?,
             }
-            waited = true;
+            // What it was given for may be long past.
+            permit.check_age(self.clock.elapsed())?;
+        }
+        let staged = self.stage(&mut state, &batch, class, Some(permit))?;
+        (state.last_append, state.last_class) = (self.clock.elapsed(), class);
+        self.note_waiting(&mut state);
+        let appended = staged.appended;
+        Ok((Ticket::new(staged, appended), Some(state)))
+    }
+
+    /// Sees to what a batch needs. The caller then looks again.
+    pub(super) fn wait_for<'a>(
+        self: &'a Arc<Self>,
+        mut state: MutexGuard<'a, State>,
+        need: Need,
+        class: WriteClass,
+        caller: Caller<'_>,
+    ) -> Result<MutexGuard<'a, State>, AppendError> {
+        match (need, caller) {
+            (Need::Nothing, _) => return Ok(state),
+            (Need::Confirmation(earlier), _) => {
+                drop(state);
+                earlier.wait(caller)?;
+            }
+            (Need::HealedJournal, _) => {
+                drop(state);
+                self.journal.iter().try_for_each(|journal| journal.wait_until_healed(caller))?;
+            }
+            (need, Caller::Polls(waker)) => {
+                state.wakers.extend(waker.cloned());
+                self.ask_for(&mut state, need, class);
+                return Err(AppendError::Busy);
+            }
+            (Need::Healing, _) => return Ok(self.wait_for_leader(state)),
+            (Need::Room, _) if state.leader => return Ok(self.wait_for_leader(state)),
+            // Whoever finds staging full commits, and waits for nobody: all others may be waiting too.
+            (Need::Room, _) if planted::is(Fault::AppendWaitsForNobody) => {
+                return Err(AppendError::Busy);
+            }
+            (Need::Room, _) => return Ok(self.lead(state)),
+            (Need::Heal, _) => {
+                state = self.heal_again(state);
+                let is_unhealed = matches!(state.status, Status::Unhealed);
+                return if is_unhealed { Err(self.no_file_error(&state)) } else { Ok(state) };
+            }
+            (Need::File(missing), _) => {
+                let lack = Lack::new(missing, class, &state);
+                drop(state);
+                self.reserve(&lack)?;
+            }
+            (Need::Tail, _) => return self.load_tail(state),
+        }
+        Ok(self.lock())
+    }
+
+    /// Has the node's threads see to what a batch needs.
+    fn ask_for(self: &Arc<Self>, state: &mut State, need: Need, class: WriteClass) {
+        match need {
+            Need::Room => _ = self.schedule_commit(state),
+            Need::File(missing) => {
+                // What pressure refuses first does not push out what it never refuses: it asks again.
+                let lack = Lack::new(missing, class, state);
+                if state.wanted.as_ref().is_none_or(|asked| asked.purpose <= lack.purpose) {
+                    state.wanted = Some(lack);
+                }
+                self.schedule_prepare(state);
+            }
+            Need::Tail | Need::Heal => self.schedule_prepare(state),
+            Need::Nothing | Need::Healing | Need::Confirmation(_) | Need::HealedJournal => {}
         }
     }
 
@@ -222,31 +283,8 @@ impl Shared {
         first: Option<Offset>,
         waker: Option<&std::task::Waker>,
     ) -> Result<Ticket, AppendError> {
-        let batch = self.admit(permit, records, Terms { first, millis: &[] })?;
-        let mut state = self.lock();
-        let need = self.need(&state, &batch, permit.class())?;
-        if let Need::Nothing = need {
-            return self.stage(&mut state, &batch, permit);
-        }
-        if let Some(waker) = waker {
-            state.wakers.push(waker.clone());
-        }
-        match need {
-            Need::Room => {
-                self.schedule_commit(&mut state);
-            }
-            Need::File(missing) => {
-                // What pressure refuses first does not push out what it never refuses: it asks again.
-                let lack = Lack::new(missing, permit.class(), &state);
-                if state.wanted.as_ref().is_none_or(|asked| asked.purpose <= lack.purpose) {
-                    state.wanted = Some(lack);
-                }
-                self.schedule_prepare(&mut state);
-            }
-            Need::Tail | Need::Heal => self.schedule_prepare(&mut state),
-            Need::Nothing | Need::Healing => {}
-        }
-        Err(AppendError::Busy)
+        let terms = Terms { first, millis: &[] };
+        self.append_as(permit, records, terms, Caller::Polls(waker)).map(|(ticket, _)| ticket)
     }
 
     fn admit<'a>(
@@ -257,43 +295,88 @@ impl Shared {
     ) -> Result<Batch<'a>, AppendError> {
         let bytes = |record: &NewRecord<'_>| (record.headers.len() + record.payload.len()) as u64;
         permit.check(self.clock.elapsed(), records.iter().map(bytes).sum(), self.device)?;
-        Batch::check(records, terms, self.record_max.min(self.ladder().room_max()))
+        Batch::check(records, terms, self.record_max())
     }
 
-    fn need(
+    pub(super) fn record_max(&self) -> u64 {
+        self.record_max.min(self.ladder().room_max())
+    }
+
+    /// What any append needs of the log, whichever way it takes.
+    #[inline]
+    pub(super) fn need_of_log(
         &self,
-        state: &State,
+        state: &mut State,
         batch: &Batch<'_>,
-        purpose: WriteClass,
     ) -> Result<Need, AppendError> {
         if let Some(why) = &state.closing {
             return Err(why.clone().into());
         }
+        match self.need_of_files(state)? {
+            Need::Nothing | Need::Heal if state.is_paused => return Ok(Need::Healing),
+            Need::Nothing => {}
+            need => return Ok(need),
+        }
+        self.forget_failed(state);
+        if let Some(expected) = batch.terms.first.filter(|first| *first != state.tail()) {
+            return Err(AppendError::WrongOffset { expected, next: state.tail() });
+        }
+        Ok(if state.journaled.is_in_doubt { Need::HealedJournal } else { Need::Nothing })
+    }
+
+    /// What the log needs before anything is staged for its files.
+    #[inline]
+    pub(super) fn need_of_files(&self, state: &State) -> Result<Need, AppendError> {
         match &state.status {
-            Status::Open | Status::Unhealed if state.is_paused => return Ok(Need::Healing),
-            Status::Open => {}
-            Status::Healing => return Ok(Need::Healing),
-            Status::Unhealed => return Ok(Need::Heal),
-            Status::Stopped(stopped) => return Err(stopped.clone().into()),
+            Status::Open => Ok(Need::Nothing),
+            Status::Healing => Ok(Need::Healing),
+            Status::Unhealed => Ok(Need::Heal),
+            Status::Stopped(stopped) => Err(stopped.clone().into()),
         }
-        if let Some(expected) = batch.terms.first.filter(|first| *first != state.next) {
-            return Err(AppendError::WrongOffset { expected, next: state.next });
-        }
+    }
+
+    /// What a batch needs to go straight to the log's files. It stages the log's records of the journal first.
+    #[inline]
+    pub(super) fn need_for_file(
+        self: &Arc<Self>,
+        state: &mut State,
+        batch: &Batch<'_>,
+        class: WriteClass,
+    ) -> Result<Need, AppendError> {
+        let need = match self.need_of_log(state, batch)? {
+            Need::Nothing if state.journaled.wants_drain => Need::Room,
+            Need::Nothing if let Some(pending) = &state.journaled.pending => {
+                Need::Confirmation(pending.clone())
+            }
+            Need::Nothing if !state.journaled.is_empty() => self.stage_journaled(state, class)?,
+            need => need,
+        };
+        Ok(if let Need::Nothing = need { self.need_to_stage(state, batch, class) } else { need })
+    }
+
+    /// What a batch needs behind what is staged for the log's files.
+    #[inline]
+    pub(super) fn need_to_stage(
+        &self,
+        state: &State,
+        batch: &Batch<'_>,
+        purpose: WriteClass,
+    ) -> Need {
         // No record starts further than the window past the durable end, or recovery would not find what a crash
         // leaves of it.
         if state.unsynced() + batch.before_last > WINDOW {
-            return Ok(Need::Room);
+            return Need::Room;
         }
         let left = state.space_left();
         let usable = usable(&state.reserved, purpose);
         if let Fit::Lacks(missing) = fit(&self.ladder(), left, usable, batch.lens()) {
-            return Ok(Need::File(missing));
+            return Need::File(missing);
         }
         // With a new file for the first record the old one's tail is not needed.
         let stays = batch.stays(left);
         let tail_missing = state.active.as_ref().is_some_and(|active| !active.tail.is_known())
             && state.chunks.back().is_none_or(|chunk| !state.is_open(chunk));
-        Ok(if stays && tail_missing { Need::Tail } else { Need::Nothing })
+        if stays && tail_missing { Need::Tail } else { Need::Nothing }
     }
 
     /// Reads the block that the next record begins in, as writes cover whole blocks.
@@ -325,26 +408,26 @@ impl Shared {
         Ok(state)
     }
 
-    fn stage(
+    pub(super) fn stage(
         self: &Arc<Self>,
         state: &mut State,
         batch: &Batch<'_>,
-        permit: &Permit,
-    ) -> Result<Ticket, AppendError> {
+        class: WriteClass,
+        permit: Option<&Permit>,
+    ) -> Result<Dependency, AppendError> {
         let now = self.clock.unix_millis().min(record::MILLIS_MAX);
         let first = state.next;
         let mut buffers = self.reserve_buffers(state, batch)?;
-        permit.use_up()?;
+        permit.map(Permit::use_up).transpose()?;
         let mut times = batch.terms.millis.iter();
         for (new, len) in batch.records.iter().zip(batch.lens()) {
             let millis = times.next().map_or(now, |own| record::MILLIS_MAX.min(*own));
-            self.stage_one(state, &mut buffers, new, len, (millis, permit.class()));
+            self.stage_one(state, &mut buffers, new, len, (millis, class));
         }
-        (state.last_append, state.last_class) = (self.clock.elapsed(), permit.class());
         self.reserve_ahead(state);
-        let seq = state.next_seq - 1;
-        let epoch = Arc::clone(&state.epoch);
-        Ok(Ticket::new(Arc::clone(self), epoch, first, batch.records.len() as u64, seq))
+        let appended = Appended { first, count: batch.records.len() as u64 };
+        let (log, epoch, seq) = (Arc::clone(self), Arc::clone(&state.epoch), state.next_seq - 1);
+        Ok(Dependency { log, epoch, appended, seq })
     }
 
     /// Makes sure of the memory before the first record is encoded, so that a batch is staged whole or not at all.
@@ -487,7 +570,7 @@ impl Shared {
         })
     }
 
-    fn no_file_error(&self, state: &State) -> AppendError {
+    pub(super) fn no_file_error(&self, state: &State) -> AppendError {
         match &state.heal_error {
             Some(error) => AppendError::Disk(error.clone()),
             None => AppendError::Busy,
@@ -497,7 +580,7 @@ impl Shared {
 
 /// The reserved files that a write for `purpose` may begin, in order: their classes and the bytes that each has for records.
 /// Ends at the first that it may not, as files are begun in order.
-fn usable(
+pub(super) fn usable(
     reserved: &VecDeque<Reserved>,
     purpose: WriteClass,
 ) -> impl Iterator<Item = (SizeClass, u64)> {

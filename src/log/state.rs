@@ -3,6 +3,8 @@
 use super::buffer::Buffer;
 use super::gather::Gather;
 use super::index::Bookmark;
+use super::journal::Entries;
+use super::journaled::Journaled;
 use super::place::{Demand, decayed};
 use super::reserve::Lack;
 use super::reserved::Reserved;
@@ -321,6 +323,9 @@ pub(crate) struct State {
     pub(crate) last_append: Duration,
     /// Tickets and readers that are polled: woken when something becomes durable or fails.
     pub(crate) wakers: Vec<Waker>,
+    /// Its records in the journal. They continue `durable`, and `next` counts only what is staged for its own files.
+    pub(super) journaled: Journaled,
+    pub(super) entries: Entries,
 }
 
 impl State {
@@ -411,6 +416,9 @@ impl State {
         self.next = self.durable;
         self.millis = self.durable_millis;
         self.in_flight = 0;
+        self.entries.appends.clear();
+        self.entries.last_label.clear();
+        self.note_settled();
         spares
     }
 

@@ -26,7 +26,8 @@ impl Shared {
     pub(super) fn emptied(&self, state: &State, idle: Duration) -> Option<Arc<Segment>> {
         let free = matches!(state.status, Status::Open) && !state.leader && state.chunks.is_empty();
         let quiet = self.clock.elapsed().saturating_sub(state.last_append) >= idle;
-        let empty = state.truncated >= state.durable || state.head() == state.durable;
+        let empty = (state.truncated >= state.durable || state.head() == state.durable)
+            && state.journaled.is_empty();
         let active = state.active.as_ref().filter(|_| free && quiet && empty)?;
         let large = active.segment.class > SizeClass::Tiny && active.segment.is_committed();
         large.then(|| Arc::clone(&active.segment))

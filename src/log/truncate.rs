@@ -6,6 +6,7 @@ use crate::error::{DiskContext, DiskError, Stopped, TruncateError};
 use crate::planted::{self, Fault};
 use crate::segment::{GivenUp, Reuse};
 use crate::types::Offset;
+use std::path::Path;
 use std::sync::{Arc, PoisonError, Weak};
 
 impl Shared {
@@ -30,7 +31,7 @@ impl Shared {
             if let Status::Stopped(why @ (Stopped::Closed | Stopped::Deleted)) = &state.status {
                 return Err(why.clone().into());
             }
-            let keep_from = offset.min(state.durable);
+            let keep_from = offset.min(state.confirmed());
             state.truncated = state.truncated.max(keep_from);
             let (mut freed, mut bytes) = (0, 0);
             // What was found at open could not be made durable: neither the last one's header, which holds the next offset,
@@ -109,7 +110,11 @@ impl Shared {
         } else {
             self.files.forget(segment.id);
         }
-        let mut gone = self.take_out(segment, read)?;
+        self.give_up_file(&segment.path, reuse(segment, read))
+    }
+
+    pub(super) fn give_up_file(&self, path: &Path, reuse: Reuse) -> Result<(), DiskError> {
+        let mut gone = self.take_out(path, reuse)?;
         if planted::is(Fault::StampedBeforeNamesAreSynced) {
             gone.take().into_iter().for_each(|gone| self.source.given_up(gone));
         }
@@ -135,25 +140,28 @@ impl Shared {
     }
 
     /// `None`: it was not there any more, as an earlier try got as far as this before a sync failed.
-    fn take_out(&self, segment: &Segment, read: bool) -> Result<Option<GivenUp>, DiskError> {
-        let failed = segment.is_failed() && !planted::is(Fault::FailedFileReused);
-        let reuse = if failed || read { Reuse::Never } else { Reuse::Allowed };
-        match self.source.give_up(&segment.path, reuse) {
+    fn take_out(&self, path: &Path, reuse: Reuse) -> Result<Option<GivenUp>, DiskError> {
+        match self.source.give_up(path, reuse) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            other => other.disk("give up", &segment.path).map(Some),
+            other => other.disk("give up", path).map(Some),
         }
     }
 
     fn give_up_backwards(&self) -> Result<(), DiskError> {
         let retired = std::mem::take(&mut self.lock().retired);
         let gone: Result<Vec<_>, _> =
-            retired.iter().rev().map(|one| self.take_out(one, false)).collect();
+            retired.iter().rev().map(|one| self.take_out(&one.path, reuse(one, false))).collect();
         for dir in [self.source.spares_dir(), &self.dir] {
             self.fs.sync_dir(dir).disk("sync", dir)?;
         }
         gone?.into_iter().flatten().for_each(|file| self.source.given_up(file));
         Ok(())
     }
+}
+
+fn reuse(segment: &Segment, is_read: bool) -> Reuse {
+    let failed = segment.is_failed() && !planted::is(Fault::FailedFileReused);
+    if failed || is_read { Reuse::Never } else { Reuse::Allowed }
 }
 
 /// Whether a segment may be all that is left of the log: its header must be durable, as it holds the next offset.

@@ -15,7 +15,7 @@ impl Shared {
             return None;
         }
         let mut usage = LogUsage {
-            live: 0,
+            live: state.journaled.bytes,
             waiting: state.retired.iter().map(|file| file.len()).sum(),
             pinned: state.pinned.iter().filter_map(Weak::upgrade).map(|file| file.len()).sum(),
         };

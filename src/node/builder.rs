@@ -21,6 +21,9 @@ use std::sync::{Arc, Mutex};
 
 /// How many sparse indexes a node keeps, of at most 2,048 entries each in a file of 64 MiB.
 const INDEXES: usize = 256;
+/// The most bytes of records that wait in the journals of a node for their logs' files.
+const JOURNALS_MEMORY: usize = 32 << 20;
+
 /// Builds a [`Node`].
 #[derive(Debug)]
 pub struct NodeBuilder {
@@ -205,6 +208,8 @@ impl NodeBuilder {
             fs,
             clock,
         });
+        let memory = (JOURNALS_MEMORY.min(cache_max) / inner.dirs.len()) as u64;
+        inner.dirs.iter().try_for_each(|dir| inner.open_journal(dir, memory))?;
         for item in inner.watch.unwatched() {
             tracing::warn!("{} is {}", item.reason, item.detail);
         }

@@ -6,15 +6,16 @@ use crate::error::{DiskContext, DiskError, OpenError};
 use crate::format::header::Header;
 use crate::format::layout::{self, ClassSizes, LayoutError};
 use crate::format::name::{LogName, parse_segment_file, segment_file};
-use crate::format::{LAYOUT_VERSION, SECTOR_LEN};
+use crate::format::{JOURNAL_VERSION, LAYOUT_VERSION, SECTOR_LEN, journal};
 use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
+use crate::log::Journal;
 use crate::planted::{self, Fault};
 use crate::pool::{Shelf, SparePool, sync_below};
-use crate::recovery::{Contents, DIRS, NotSynced};
+use crate::recovery::{Contents, DIRS, NotSynced, sync_dirs};
 use crate::types::{Offset, SizeClass};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// An open data directory. The lock is released when it is dropped.
 #[derive(Debug)]
@@ -25,6 +26,10 @@ pub(super) struct DataDir {
     pub(super) source: Arc<Shelf>,
     pub(super) has_ballast: bool,
     pub(super) committing: Arc<crate::log::Committing>,
+    /// Set while the node is opened.
+    pub(super) journal: OnceLock<Arc<Journal>>,
+    /// The journal's directory was there at the start.
+    pub(super) had_journal: bool,
     lock: Mutex<Option<Arc<dyn Lock>>>,
     /// Held while folders are made, and while empty ones are removed: else a log is made in one that is just going.
     folders: Mutex<Folders>,
@@ -33,11 +38,10 @@ pub(super) struct DataDir {
 /// The extension of what is in the trash, but perhaps not durably.
 const MOVING: &str = "moving";
 
-/// Whether `bury` gave this name, with this extension. Anything else in the trash is somebody's files, and stays.
-fn is_buried(path: &Path, extension: &str) -> bool {
-    let is_number = |stem: &str| stem.len() == 16 && u64::from_str_radix(stem, 16).is_ok();
-    path.file_stem().and_then(|stem| stem.to_str()).is_some_and(is_number)
-        && path.extension().unwrap_or_default() == extension
+/// The number in a name that `bury` gave, with this extension. Anything else in the trash is somebody's files, and stays.
+fn buried_as(path: &Path, extension: &str) -> Option<u64> {
+    let stem = path.file_stem()?.to_str().filter(|stem| stem.len() == 16)?;
+    u64::from_str_radix(stem, 16).ok().filter(|_| path.extension().unwrap_or_default() == extension)
 }
 
 fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
@@ -93,7 +97,7 @@ impl DataDir {
         if !planted::is(Fault::NamesNotSyncedAtOpen) {
             fs.sync_dir(&spares).disk("sync", &spares)?;
         }
-        let sizes = read_layout(&**fs, path, segment_size)?;
+        let (sizes, had_journal) = read_layout(&**fs, path, segment_size)?;
         let logs = path.join("logs");
         let source = pool.add(fs, clock, &spares, &logs, sizes).disk("look at", &spares)?;
         let this = Self {
@@ -103,12 +107,21 @@ impl DataDir {
             has_ballast: fs.keep_ballast(path),
             committing: Arc::default(),
             source,
+            journal: OnceLock::new(),
+            had_journal,
             lock: Mutex::new(Some(Arc::from(lock))),
             folders: Mutex::default(),
         };
         this.settle_trash(&**fs)?;
-        this.empty_trash(&**fs)?;
+        // Otherwise the journal says first what must stay there.
+        if !had_journal {
+            this.empty_trash(&**fs)?;
+        }
         Ok(this)
+    }
+
+    pub(super) fn journal(&self) -> &Arc<Journal> {
+        self.journal.get().expect("a node has its journals from its start")
     }
 
     /// The directory's lock, unless the node is closed. Who can write holds it.
@@ -191,14 +204,19 @@ impl DataDir {
         self.folders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the names of a log's parents durable, as [`DataDir::log_dir`] gives them, unless they are. Whoever opens another
-    /// log meanwhile waits, and then mostly finds it done.
+    /// Makes the names of a log's parents durable, as [`DataDir::log_dir`] gives them, unless they are. Without the lock, so
+    /// that new logs share a commit of the file system.
     pub(super) fn sync_parents(
         &self,
         fs: &dyn FileSystem,
         parents: &[PathBuf],
     ) -> Result<(), NotSynced> {
-        self.hold_folders().settle(fs, parents)
+        for folder in parents {
+            let Some(change) = self.hold_folders().unsynced(folder) else { continue };
+            sync_dirs(fs, [folder.as_path()])?;
+            self.hold_folders().synced(folder, change);
+        }
+        Ok(())
     }
 
     /// Makes durable what a process that died was moving to the trash. From where it came is not known, so every
@@ -206,7 +224,7 @@ impl DataDir {
     fn settle_trash(&self, fs: &dyn FileSystem) -> Result<(), DiskError> {
         let entries = fs.list(&self.trash).disk("list", &self.trash)?;
         let paths = entries.iter().map(|entry| self.trash.join(&entry.name));
-        let moving: Vec<PathBuf> = paths.filter(|path| is_buried(path, MOVING)).collect();
+        let moving: Vec<PathBuf> = paths.filter(|path| buried_as(path, MOVING).is_some()).collect();
         if moving.is_empty() {
             return Ok(());
         }
@@ -225,12 +243,16 @@ impl DataDir {
         Ok(())
     }
 
-    /// Empties the trash: logs that were deleted, whose files go one by one.
+    /// Empties the trash: logs that were deleted, whose files go one by one. An empty directory stays while it makes entries of the
+    /// journal void.
     pub(super) fn empty_trash(&self, fs: &dyn FileSystem) -> Result<(), DiskError> {
         let mut removed = false;
         for entry in fs.list(&self.trash).disk("list", &self.trash)? {
             let path = self.trash.join(&entry.name);
-            if is_buried(&path, "") {
+            let Some(number) = buried_as(&path, "") else { continue };
+            if self.journal.get().is_some_and(|journal| journal.needs_in_trash(number)) {
+                empty_dir(fs, &path)?;
+            } else {
                 remove_tree(fs, &path, entry.kind)?;
                 removed = true;
             }
@@ -395,10 +417,13 @@ fn remove_tree(fs: &dyn FileSystem, path: &Path, kind: FileKind) -> Result<(), D
     if kind != FileKind::Directory {
         return fs.remove_file(path).disk("remove", path);
     }
-    for entry in fs.list(path).disk("list", path)? {
-        remove_tree(fs, &path.join(&entry.name), entry.kind)?;
-    }
+    empty_dir(fs, path)?;
     fs.remove_dir(path).disk("remove", path)
+}
+
+fn empty_dir(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
+    let entries = fs.list(path).disk("list", path)?;
+    entries.iter().try_for_each(|entry| remove_tree(fs, &path.join(&entry.name), entry.kind))
 }
 
 /// Makes the path of a data directory that has no `LAYOUT` yet durable: it may have been made by a process that died
@@ -425,12 +450,13 @@ fn sync_own_name(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Reads `LAYOUT`; makes it in a new directory, and again where it is missing or empty beside good segments.
+/// Reads `LAYOUT`; makes it in a new directory, and again where it is missing or empty beside good segments. Also says whether there
+/// is a journal.
 fn read_layout(
     fs: &dyn FileSystem,
     path: &Path,
     segment_size: u64,
-) -> Result<ClassSizes, OpenError> {
+) -> Result<(ClassSizes, bool), OpenError> {
     let file = path.join("LAYOUT");
     let temporary = path.join("LAYOUT.tmp");
     match fs.remove_file(&temporary) {
@@ -449,8 +475,12 @@ fn read_layout(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(DiskError::new("open", &file, error).into()),
     };
-    match layout::parse(&text) {
-        Ok(sizes) => return Ok(sizes),
+    let has_journal = || match fs.metadata(&path.join(journal::DIR)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        found => found.disk("look at", &path.join(journal::DIR)).map(|_| true),
+    };
+    match layout::parse_version(&text) {
+        Ok((sizes, version)) => return Ok((sizes, version == JOURNAL_VERSION && has_journal()?)),
         Err(LayoutError::Empty) => {}
         Err(error) => return Err(foreign(&file, error.to_string())),
     }
@@ -465,14 +495,41 @@ fn read_layout(
         }
     };
     sync_own_name(fs, path)?;
+    let has_journal = has_journal()?;
+    write_layout(fs, path, &sizes, if has_journal { JOURNAL_VERSION } else { LAYOUT_VERSION })?;
+    Ok((sizes, has_journal))
+}
+
+fn write_layout(
+    fs: &dyn FileSystem,
+    path: &Path,
+    sizes: &ClassSizes,
+    version: u16,
+) -> Result<(), DiskError> {
+    let temporary = path.join("LAYOUT.tmp");
     let new = fs.create(&temporary).disk("make", &temporary)?;
-    let text = layout::encode(&sizes);
+    let text = layout::encode_version(sizes, version);
     new.write_and_sync(&[Write { position: 0, bytes: text.as_bytes() }])
         .disk("write", &temporary)?;
-    fs.rename(&temporary, &file).disk("rename", &temporary)?;
-    fs.sync_dir(path).disk("sync", path)?;
-    debug_assert_eq!(LAYOUT_VERSION, 1, "a newer layout must not be written over an older one");
-    Ok(sizes)
+    fs.rename(&temporary, &path.join("LAYOUT")).disk("rename", &temporary)?;
+    fs.sync_dir(path).disk("sync", path)
+}
+
+/// Makes the journal's directory. `LAYOUT` changes first, so that no version which would ignore the journal opens it.
+pub(super) fn make_journal(
+    fs: &dyn FileSystem,
+    path: &Path,
+    sizes: &ClassSizes,
+) -> Result<(), DiskError> {
+    // An earlier try may have left it.
+    let _ = fs.remove_file(&path.join("LAYOUT.tmp"));
+    write_layout(fs, path, sizes, JOURNAL_VERSION)?;
+    let dir = path.join(journal::DIR);
+    match fs.create_dir(&dir) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        made => made.disk("make", &dir)?,
+    }
+    fs.sync_dir(path).disk("sync", path)
 }
 
 /// The size of main files as the headers below `dir` tell it.

@@ -2,16 +2,16 @@
 
 use crate::fs::FileSystem;
 use crate::planted::{self, Fault};
-use crate::recovery::{NotSynced, sync_dirs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Folders that were found to hold no segment, each with whether its names were synced since they last changed. Else each of a
+/// Folders that were found to hold no segment, each with the number of its last change unless that was synced. Else each of a
 /// thousand logs would sync, and list, the one folder that they are all in.
 #[derive(Debug, Default)]
 pub(super) struct Folders {
-    known: BTreeMap<PathBuf, bool>,
+    known: BTreeMap<PathBuf, Option<u64>>,
+    changes: u64,
     /// Paths that a listing has shown in exactly this case.
     spelled: BTreeSet<PathBuf>,
 }
@@ -25,7 +25,8 @@ impl Folders {
     /// To be called before a name in `folder` is made, moved or removed: the next log that is opened in it syncs it again.
     pub(super) fn changes(&mut self, folder: &Path) {
         if !planted::is(Fault::FolderTakenForSynced) {
-            self.known.get_mut(folder).into_iter().for_each(|is_synced| *is_synced = false);
+            self.changes += 1;
+            self.known.get_mut(folder).into_iter().for_each(|last| *last = Some(self.changes));
         }
     }
 
@@ -63,21 +64,14 @@ impl Folders {
         }
     }
 
-    /// Makes the names in `folders` durable, which hold no segments. Blocks until the device has them.
-    ///
-    /// # Errors
-    /// The first that fails; it is not taken for durable.
-    pub(super) fn settle(
-        &mut self,
-        fs: &dyn FileSystem,
-        folders: &[PathBuf],
-    ) -> Result<(), NotSynced> {
-        for folder in folders {
-            if self.known.get(folder) != Some(&true) {
-                sync_dirs(fs, [folder.as_path()])?;
-                self.known.insert(folder.clone(), true);
-            }
-        }
-        Ok(())
+    /// The number of the last change in `folder`, which holds no segments, if it must be synced.
+    pub(super) fn unsynced(&mut self, folder: &Path) -> Option<u64> {
+        self.changes += 1;
+        *self.known.entry(folder.to_path_buf()).or_insert(Some(self.changes))
+    }
+
+    /// `folder` was synced after this change.
+    pub(super) fn synced(&mut self, folder: &Path, change: u64) {
+        self.known.get_mut(folder).and_then(|last| last.take_if(|last| *last == change));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::timer::Timer;
 use crate::format::name::LogName;
-use crate::log::{Commit, Helper, Shared};
+use crate::log::{Commit, Helper, Journal, Shared};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -13,12 +13,32 @@ use std::time::Duration;
 pub(super) enum Job {
     Commit(Arc<Shared>),
     Prepare(Arc<Shared>),
+    WriteOut(Arc<Shared>),
+    KeepUp(Arc<Journal>),
 }
+
+impl Job {
+    pub(super) fn run(self) {
+        match self {
+            Self::Commit(log) => log.commit_staged(),
+            Self::Prepare(log) => log.prepare(),
+            Self::WriteOut(log) => log.write_out_scheduled(),
+            // The worker's next turn opens the closed logs.
+            Self::KeepUp(journal) => drop(journal.keep_up()),
+        }
+    }
+}
+
+/// So many committers work for journals at once. More would let a commit wait behind them in the device.
+const BACKGROUND_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 struct Queues {
     commits: VecDeque<Arc<Shared>>,
     prepares: VecDeque<Arc<Shared>>,
+    /// What committers do for journals when no commit waits, and how many are at that.
+    background: VecDeque<Job>,
+    in_background: usize,
     closing: bool,
     ended: bool,
     /// Threads that wait for a commit and for a preparation: to wake nobody is a system call too.
@@ -29,6 +49,10 @@ struct Queues {
 }
 
 impl Queues {
+    fn can_begin_background(&self) -> bool {
+        !self.background.is_empty() && self.in_background < BACKGROUND_MAX && !self.closing
+    }
+
     /// Committers that wait for a commit, without those that one is there for; negative if commits wait for them.
     fn spare_committers(&self) -> isize {
         self.idle_commit.cast_signed() - self.commits.len().cast_signed()
@@ -85,7 +109,10 @@ impl Hub {
     }
 
     fn wake_committer(&self, mut queues: std::sync::MutexGuard<'_, Queues>) {
-        if queues.idle_commit > 0 && !queues.commits.is_empty() && !queues.is_waking {
+        if queues.idle_commit > 0
+            && (!queues.commits.is_empty() || queues.can_begin_background())
+            && !queues.is_waking
+        {
             queues.is_waking = true;
             // Or the committer wakes up only to wait for this lock.
             drop(queues);
@@ -93,14 +120,23 @@ impl Hub {
         }
     }
 
-    /// The next commit; blocks for one. `None` when the node closes.
-    pub(super) fn next_commit(&self) -> Option<Arc<Shared>> {
+    /// The next job of a committer; blocks for one. `None` when the node closes. `is_background` says what its last job was, and then
+    /// what this one is.
+    pub(super) fn next_for_committer(&self, is_background: &mut bool) -> Option<Job> {
         let mut queues = self.lock();
+        queues.in_background -= usize::from(*is_background);
         loop {
-            if let Some(log) = queues.commits.pop_front() {
+            *is_background = queues.commits.is_empty() && queues.can_begin_background();
+            queues.in_background += usize::from(*is_background);
+            let job = if *is_background {
+                queues.background.pop_front()
+            } else {
+                queues.commits.pop_front().map(Job::Commit)
+            };
+            if job.is_some() {
                 self.note(&queues);
                 self.wake_committer(queues);
-                return Some(log);
+                return job;
             }
             if queues.closing {
                 return None;
@@ -111,6 +147,14 @@ impl Hub {
             queues.idle_commit -= 1;
             queues.is_waking = false;
             self.note(&queues);
+        }
+    }
+
+    fn in_background(&self, add: impl FnOnce(&mut VecDeque<Job>)) {
+        let mut queues = self.lock();
+        if !queues.ended {
+            add(&mut queues.background);
+            self.wake_committer(queues);
         }
     }
 
@@ -132,7 +176,7 @@ impl Hub {
         let prepare = queues.prepares.pop_front().map(Job::Prepare);
         let job = prepare.or_else(|| queues.commits.pop_front().map(Job::Commit));
         self.note(&queues);
-        job
+        job.or_else(|| queues.background.pop_front())
     }
 
     /// Whether the node closes.
@@ -165,7 +209,11 @@ impl Hub {
     pub(super) fn end(&self) {
         let mut queues = self.lock();
         queues.ended = true;
-        let left = (std::mem::take(&mut queues.commits), std::mem::take(&mut queues.prepares));
+        let left = (
+            std::mem::take(&mut queues.commits),
+            std::mem::take(&mut queues.prepares),
+            std::mem::take(&mut queues.background),
+        );
         drop(queues);
         // A log's last handle may be among them, and closing files is no work for under a lock.
         drop(left);
@@ -181,6 +229,14 @@ impl Helper for Hub {
         if let Some(Taker(take)) = self.taker.get() {
             take(commit);
         }
+    }
+
+    fn write_out(&self, log: Arc<Shared>) {
+        self.in_background(|jobs| jobs.push_back(Job::WriteOut(log)));
+    }
+
+    fn keep_up_journal(&self, journal: Arc<Journal>) {
+        self.in_background(|jobs| jobs.push_front(Job::KeepUp(journal)));
     }
 
     fn look_after(&self, log: &LogName) {

@@ -5,6 +5,7 @@ mod builder;
 mod data_dir;
 mod folders;
 mod hub;
+mod journal;
 mod options;
 mod pressure;
 mod private;
@@ -30,11 +31,12 @@ use crate::limits::{Limits, LimitsError};
 use crate::log::{BufferPool, CommitCounts, Indexes, Log, LogOptions, Parts, RecentBudget, Shared};
 use crate::planted::{self, Fault};
 use crate::pool::{Reserve, SparePool, Step};
+use crate::recovery::sync_dirs;
 use crate::segment::Files;
 use crate::segment::SegmentSource;
 use crate::types::{SizeClass, WriteClass};
 use data_dir::DataDir;
-use hub::{Hub, Job};
+use hub::Hub;
 use pressure::{Disk, Watch};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -205,6 +207,11 @@ impl Inner {
         }
         Ok(Parts {
             lock: dir.lock()?,
+            journal: dir
+                .journal
+                .get()
+                .filter(|journal| journal.device() == disk.monitor.device())
+                .cloned(),
             name: name.clone(),
             dir: log_dir,
             fs: Arc::clone(&self.fs),
@@ -232,7 +239,7 @@ impl Inner {
         options: LogOptions,
     ) -> Result<Log, OpenError> {
         self.check_neighbours(name)?;
-        let (dir, log_dir, parents) = self.find(name, &options)?;
+        let (dir, log_dir, parents, is_new) = self.find(name, &options)?;
         if let Some(log) = failed {
             if let Err(error) = log.shared().close(Stopped::Closed) {
                 tracing::debug!(log = %name, %error, "a failed log was left as it is");
@@ -244,8 +251,14 @@ impl Inner {
                 self.fs.sync_dir(spares).disk("sync", spares)?;
             }
         }
-        let sync_above = || dir.sync_parents(&*self.fs, &parents);
-        Shared::open(self.parts(name, dir, log_dir)?, sync_above, options)
+        if dir.journal.get().is_some_and(|journal| journal.why_read_only().is_some()) {
+            self.load_journal(dir)?;
+        }
+        let sync_names = || {
+            sync_dirs(&*self.fs, (!is_new).then_some(log_dir.as_path()))?;
+            dir.sync_parents(&*self.fs, &parents)
+        };
+        Shared::open(self.parts(name, dir, log_dir.clone())?, sync_names, options)
     }
 
     /// Closes the log in a slot that the caller holds.
@@ -261,15 +274,15 @@ impl Inner {
         closed
     }
 
-    /// Finds the log's directory, or makes it in the data directory that the options name.
+    /// Finds the log's directory, or makes it in the data directory that the options name. Says whether it has made it.
     fn find(
         &self,
         name: &LogName,
         options: &LogOptions,
-    ) -> Result<(&DataDir, PathBuf, Vec<PathBuf>), OpenError> {
+    ) -> Result<(&DataDir, PathBuf, Vec<PathBuf>, bool), OpenError> {
         for dir in &self.dirs {
             if let Some((log_dir, parents)) = dir.log_dir(&*self.fs, name, false)? {
-                return Ok((dir, log_dir, parents));
+                return Ok((dir, log_dir, parents, false));
             }
         }
         if !options.create {
@@ -282,7 +295,7 @@ impl Inner {
         let make_room = || options.use_reserve && dir.source.make_room(WriteClass::Acknowledge);
         loop {
             match dir.log_dir(&*self.fs, name, true) {
-                Ok(Some((log_dir, parents))) => return Ok((dir, log_dir, parents)),
+                Ok(Some((log_dir, parents))) => return Ok((dir, log_dir, parents, true)),
                 Ok(None) => return Err(OpenError::Missing(name.clone())),
                 Err(OpenError::Disk(error)) if error.is_no_space() && make_room() => {}
                 Err(error) => return Err(error),
@@ -378,7 +391,7 @@ impl Node {
             // Looked at under the slot's lock, which closing takes too.
             self.inner.check_open()?;
             let options = LogOptions { create: false, ..LogOptions::default() };
-            let (dir, log_dir, parents) = self.inner.find(name, &options)?;
+            let (dir, log_dir, parents, _) = self.inner.find(name, &options)?;
             dir.check_no_folder(&*self.inner.fs, name, &log_dir)?;
             self.inner.forget_closed(name);
             let mut reusable = Vec::new();
@@ -389,7 +402,15 @@ impl Node {
             let fs = &*self.inner.fs;
             let mut unique = [0; 8];
             fs.random(&mut unique).disk("generate a name in the trash for", &log_dir)?;
-            Ok(dir.delete(fs, &log_dir, &parents, u64::from_le_bytes(unique), &reusable)?)
+            let delete = |number: Option<u64>| {
+                let number = number.unwrap_or(u64::from_le_bytes(unique));
+                dir.delete(fs, &log_dir, &parents, number, &reusable)
+            };
+            let is_gone = || {
+                fs.metadata(&log_dir)
+                    .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+            };
+            Ok(dir.journal().deleting(name, delete, is_gone)?)
         })
     }
 
@@ -429,6 +450,7 @@ impl Node {
             commits: self.inner.counts.stats(),
             reserved_bytes: logs.iter().map(|log| log.shared().reserved_bytes()).sum(),
             pinned_bytes: logs.iter().map(|log| log.shared().pinned_bytes()).sum(),
+            journal_bytes: self.inner.dirs.iter().map(|dir| dir.journal().held()).sum(),
             recent_bytes: self.inner.recent.bytes(),
             open_files: self.open_files(),
         }
@@ -487,8 +509,7 @@ impl Node {
     pub fn step(&self) -> bool {
         self.inner.hub.timer.wake_due();
         match self.inner.hub.try_next() {
-            Some(Job::Commit(log)) => log.commit_staged(),
-            Some(Job::Prepare(log)) => log.prepare(),
+            Some(job) => job.run(),
             None if self.inner.watch.sample_what_is_due(self.inner.buffers.bytes()) => {}
             None if self.inner.pool.step() != Step::Idle => {}
             None => {
@@ -514,6 +535,7 @@ impl Node {
             open.take().map_or(Ok(()), |log| log.shared().close(Stopped::Closed))
         });
         self.guard.end();
+        let journals = Vec::from_iter(self.inner.dirs.iter().map(|dir| dir.journal().close()));
         self.inner.pool.close();
         let emptied = self.inner.dirs.iter().map(|dir| {
             let emptied = dir.empty_trash(&*self.inner.fs);
@@ -521,7 +543,7 @@ impl Node {
             emptied
         });
         let emptied: Vec<_> = emptied.collect();
-        results.into_iter().chain(emptied).collect()
+        results.into_iter().chain(journals).chain(emptied).collect()
     }
 
     /// Calls `work` with each of `items`, many at a time where the node has threads; the results are in no order.

@@ -38,6 +38,12 @@ pub struct NodeOptions {
     /// Let a commit wait a little, 8 ms at most, for writers that the one before released, where they usually come back sooner
     /// than a sync takes; true by default. For appends that block and for `publish_async`: tickets are committed as they come.
     pub gather: bool,
+    /// Let small commits of several logs share a sync, through the journal of their data directory; true by default.
+    /// An [`AtomicCommit`](crate::AtomicCommit) always uses the journal.
+    pub journal: bool,
+    /// For tests: small appends use the journal even when no other log is busy.
+    #[doc(hidden)]
+    pub always_journal: bool,
     /// Make the data directory if it is missing.
     pub create: bool,
     /// When publishes are slowed and refused, and what spares may take; all but the limit of memory can be changed later, see
@@ -58,6 +64,8 @@ impl Default for NodeOptions {
             direct_writes: true,
             recent_max: 32 << 20,
             gather: true,
+            journal: true,
+            always_journal: false,
             create: true,
             limits: Limits::default(),
         }

@@ -125,7 +125,8 @@ impl Threads {
     ) -> Result<(), OpenError> {
         let (this, all) = (Arc::clone(inner), Arc::clone(all));
         let body = move || {
-            while let Some(log) = this.hub.next_commit() {
+            let mut is_background = false;
+            while let Some(job) = this.hub.next_for_committer(&mut is_background) {
                 if !this.hub.has_idle_committer()
                     && let Ok(mut threads) = all.lock()
                     && threads.committers < this.options.committers
@@ -133,7 +134,7 @@ impl Threads {
                 {
                     tracing::debug!(%error, "the node goes on with fewer commit threads");
                 }
-                log.commit_staged();
+                job.run();
             }
         };
         self.committers += 1;

@@ -17,6 +17,7 @@ impl Inner {
     #[inline(never)]
     pub(super) fn take_turn(&self) {
         self.wake_logs_under_pressure();
+        self.dirs.iter().for_each(|dir| self.keep_up_journal(dir));
         let names = Vec::from_iter(std::mem::take(&mut *self.hub.in_use()));
         let from = self.turn.load(Ordering::Relaxed) % names.len().max(1);
         let (mut left, mut again, mut oversized) = (CHECKPOINTS_A_TURN, Vec::new(), Vec::new());

@@ -14,7 +14,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// So many closed logs are opened in one turn of the worker.
-const VISITS_A_TURN: usize = 16;
+pub(super) const VISITS_A_TURN: usize = 16;
 /// A log that grows is retained so often.
 const RETAIN_EVERY: Duration = Duration::from_secs(1);
 /// Any other is retained so many times in the age that it keeps.
@@ -207,7 +207,7 @@ impl Inner {
     }
 
     /// Calls `work` with a log, which is opened for that if it is closed.
-    fn with_log<T>(&self, name: &LogName, work: impl FnOnce(&Log) -> T) -> Option<T> {
+    pub(super) fn with_log<T>(&self, name: &LogName, work: impl FnOnce(&Log) -> T) -> Option<T> {
         self.with_slot(name, |open| {
             let known = self.upkeep().closed.remove(name).flatten();
             if let Some(log) = open {

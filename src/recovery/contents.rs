@@ -46,7 +46,9 @@ impl Contents {
         {
             return Ok(Self::Foreign(inner));
         }
-        for entry in entries.iter().filter(|entry| entry.name == "logs" || entry.name == "spares") {
+        for entry in entries.iter().filter(|entry| {
+            ["logs", "spares", crate::format::journal::DIR].iter().any(|name| entry.name == *name)
+        }) {
             if find_file(fs, dir, entry, &is_segment)?.is_some() {
                 return Ok(Self::Ours);
             }

@@ -66,7 +66,7 @@ impl RecoverError {
         }
     }
 
-    pub(super) fn io<'a>(
+    pub(crate) fn io<'a>(
         operation: &'static str,
         path: &'a Path,
         position: u64,

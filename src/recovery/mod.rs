@@ -26,6 +26,7 @@ mod contents;
 mod decide;
 mod error;
 mod heal;
+pub(crate) mod journal;
 mod look;
 mod restore;
 mod rewrite;

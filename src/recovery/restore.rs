@@ -40,20 +40,20 @@ pub fn recover(
     dir: &Path,
     sync_above: impl FnOnce() -> Result<(), NotSynced>,
 ) -> Result<Recovered, RecoverError> {
-    recover_and_show(ctx, dir, sync_above, |_| {})
+    recover_and_show(ctx, dir, || sync_dirs(ctx.fs, [dir]).and_then(|()| sync_above()), |_| {})
 }
 
-/// The same; `show` sees the log before anything is changed.
+/// The same; `sync_names` syncs `dir` too. `show` sees the log before anything is changed, and may know of damage.
 pub(crate) fn recover_and_show(
     ctx: &Context<'_>,
     dir: &Path,
-    sync_above: impl FnOnce() -> Result<(), NotSynced>,
-    show: impl FnOnce(&Look),
+    sync_names: impl FnOnce() -> Result<(), NotSynced>,
+    show: impl FnOnce(&mut Look),
 ) -> Result<Recovered, RecoverError> {
     // A file may be seen under a name that only the page cache has; a power cut would take it away after it was shown [R].
-    let names = sync_dirs(ctx.fs, [dir]).and_then(|()| sync_above());
+    let names = sync_names();
     let mut look = look_once(ctx.fs, dir)?;
-    show(&look);
+    show(&mut look);
     if let Some(path) = look.folder {
         return Err(RecoverError::Folder { path });
     }

@@ -6,6 +6,7 @@ use crate::error::{DiskContext, DiskError};
 use crate::format::header::{Header, InUse, Origin};
 use crate::format::name::LogName;
 use crate::fs::{FileSystem, Write};
+use crate::inspect::JournalView;
 use crate::recovery;
 use crate::types::{Generation, LogId};
 use std::io;
@@ -86,7 +87,8 @@ fn repair_log(
         done.kept.extend(kept);
         act(fs, clock, data, &next)?;
         let (sizes, _) = plan::read_layout(fs, data)?;
-        next = plan::plan_log(fs, next.log, &next.dir, sizes)?;
+        let journal = &JournalView::read(fs, data)?;
+        next = plan::plan_log(fs, next.log, &next.dir, plan::Known { sizes, journal })?;
         if next.steps.is_empty() && next.refused.is_none() {
             return check(fs, &next);
         }
@@ -152,7 +154,7 @@ fn act(
             Step::NewSegment(new) => {
                 let (header, in_use) = header_of(new, id, clock.unix_millis());
                 let spares = data.join("spares");
-                carry::make(fs, &header, &in_use, new.records.as_ref(), &plan.dir, &spares)
+                carry::make(fs, &header, &in_use, new, &plan.dir, &spares)
                     .disk("make a new segment in", &plan.dir)?;
             }
             Step::Header { path, header } => {

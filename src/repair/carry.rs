@@ -1,6 +1,6 @@
-//! Writes a new segment with records from another file.
+//! Writes a new segment with records from another file, or from the journal.
 
-use super::Carried;
+use super::NewSegment;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::header::{Header, InUse};
 use crate::format::name::segment_file;
@@ -9,7 +9,7 @@ use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORDS_POSITION};
 use crate::fs::{File, FileSystem, Write};
 use crate::inspect::cursor::{Cursor, Next};
 use crate::inspect::window::Window;
-use crate::segment::{Spare, install};
+use crate::segment::{Found, Spare, install};
 use crate::types::{Generation, WriteClass};
 use std::io;
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(super) fn make(
     fs: &dyn FileSystem,
     header: &Header,
     in_use: &InUse,
-    records: Option<&Carried>,
+    new: &NewSegment,
     dir: &Path,
     spares: &Path,
 ) -> io::Result<()> {
@@ -36,7 +36,7 @@ pub(super) fn make(
         _ => {}
     }
     let file = fs.create(&path)?;
-    let result = fill(fs, &file, header, in_use, records).and_then(|checkpoint| {
+    let result = fill(fs, &file, header, in_use, new).and_then(|checkpoint| {
         let block = checkpoint.encode();
         let writes = [Write { position: CHECKPOINT_POSITION, bytes: &block }];
         let spare = Spare {
@@ -66,7 +66,7 @@ fn fill(
     file: &Arc<dyn File>,
     header: &Header,
     in_use: &InUse,
-    records: Option<&Carried>,
+    new: &NewSegment,
 ) -> io::Result<Checkpoint> {
     match file.allocate(header.capacity) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
@@ -77,8 +77,18 @@ fn fill(
     let mut out = Out { file: &**file, position: RECORDS_POSITION, bytes: Vec::new() };
     let mut millis = in_use.previous_millis;
     let mut next = in_use.base;
-    if let Some(records) = records {
-        let key = Key::new(in_use.log, header.generation, in_use.base);
+    let key = Key::new(in_use.log, header.generation, in_use.base);
+    for (record, relative) in new.journaled.iter().zip(0..) {
+        let Found { header: fields, headers, payload, .. } = record.found(next);
+        out.record(
+            key,
+            &RecordHeader { generation: header.generation, relative, ..fields },
+            headers,
+            payload,
+        )?;
+        (millis, next) = (millis.max(record.millis), next.plus(1));
+    }
+    if let Some(records) = &new.records {
         let source = fs.open_read(&records.from)?;
         let end = source.len()?;
         let mut cursor = Cursor::new(Window::new(source, end), records.frame);
@@ -114,10 +124,7 @@ fn carry(
     let payload = &rest[..at.header.payload_len as usize];
     // Nothing before it is unsynced: the file gets its name when all of it is durable.
     let header = RecordHeader { generation, unsynced: 0, relative, ..at.header };
-    let position = out.end();
-    let place = out.grow(header.record_len())?;
-    record::encode(place, key, position, &header, headers, payload);
-    out.flush(STRIDE)?;
+    out.record(key, &header, headers, payload)?;
     Ok(at.header.millis)
 }
 
@@ -133,11 +140,18 @@ impl Out<'_> {
         self.position + self.bytes.len() as u64
     }
 
-    fn grow(&mut self, len: u64) -> io::Result<&mut [u8]> {
-        let at = self.bytes.len();
-        let len = usize::try_from(len).map_err(io::Error::other)?;
+    fn record(
+        &mut self,
+        key: Key,
+        header: &RecordHeader,
+        headers: &[u8],
+        payload: &[u8],
+    ) -> io::Result<()> {
+        let (at, position) = (self.bytes.len(), self.end());
+        let len = usize::try_from(header.record_len()).map_err(io::Error::other)?;
         self.bytes.resize(at + len, 0);
-        Ok(&mut self.bytes[at..])
+        record::encode(&mut self.bytes[at..], key, position, header, headers, payload);
+        self.flush(STRIDE)
     }
 
     /// Writes what there is, if it is at least so much.

@@ -5,10 +5,12 @@ use super::weigh::{Fate, Own, Weighed};
 use super::{Carried, LogPlan, NewSegment, Sizes, Step};
 use crate::format::header::{Header, InUse, Origin};
 use crate::format::layout;
+use crate::format::name::segment_file;
 use crate::format::record::HEADER_LEN;
 use crate::format::{NO_BASE, RECORDS_POSITION};
 use crate::inspect::Gap;
 use crate::inspect::pieces::Piece;
+use crate::recovery::journal::{JournalRecord, JournalRecords};
 use crate::types::{Offset, SizeClass};
 use std::path::PathBuf;
 
@@ -27,6 +29,8 @@ enum Kind {
     Stays { path: PathBuf, header: Header, in_use: InUse, write: bool },
     /// A new file.
     New { class: SizeClass, capacity: u64, previous_millis: u64, records: Option<Carried> },
+    /// A new file with records from the journal.
+    Journaled(Vec<JournalRecord>),
 }
 
 /// The chain in the making.
@@ -39,12 +43,26 @@ pub(super) struct Chain<'a> {
     remove_first: Vec<PathBuf>,
     /// The end of the log before the first element, where files were dropped before it.
     begin: Option<Offset>,
+    journaled: Option<&'a JournalRecords>,
 }
 
 impl<'a> Chain<'a> {
-    pub(super) fn new(plan: &'a mut LogPlan, sizes: Sizes) -> Self {
+    pub(super) fn new(
+        plan: &'a mut LogPlan,
+        sizes: Sizes,
+        journaled: Option<&'a JournalRecords>,
+    ) -> Self {
         let (keep, remove, remove_first) = (Vec::new(), Vec::new(), Vec::new());
-        Self { plan, sizes, elements: Vec::new(), keep, remove, remove_first, begin: None }
+        Self {
+            plan,
+            sizes,
+            elements: Vec::new(),
+            keep,
+            remove,
+            remove_first,
+            begin: None,
+            journaled,
+        }
     }
 
     pub(super) fn build(mut self, files: &[Weighed]) {
@@ -60,10 +78,53 @@ impl<'a> Chain<'a> {
         }
         if counted.is_empty() {
             self.nothing_left(files);
-        } else {
+        }
+        let has_element = !self.elements.is_empty();
+        self.journaled.inspect(|journaled| self.add_journaled(journaled));
+        if !counted.is_empty() || !has_element {
             self.clear_the_way(files);
         }
         self.link();
+    }
+
+    /// Puts the journal's records where the files have none. Those that simply continue the files are left to the next start.
+    fn add_journaled(&mut self, journaled: &JournalRecords) {
+        let end = self.elements.last().map_or(Offset::ZERO, |last| last.end);
+        let (_, damage) = journaled.continuing(end, &self.plan.dir);
+        let is_new_last = |last: &mut Element| matches!(last.kind, Kind::New { records: None, .. });
+        if let Some(damage) = &damage {
+            say(self.plan, &damage.file, None, damage.offset, damage.detail.to_string());
+        }
+        if self.elements.pop_if(is_new_last).is_some() || damage.is_some() {
+            self.begin = self.begin.or(self
+                .elements
+                .is_empty()
+                .then_some(Offset::ZERO)
+                .filter(|_| end == Offset::ZERO));
+            self.empty(end.max(journaled.end()), None);
+        }
+        let mut from =
+            self.begin.or(self.elements.first().map(|first| first.base)).unwrap_or_default();
+        for element in std::mem::take(&mut self.elements) {
+            let missing = journaled.from(from).take_while(|(offset, _)| *offset < element.base);
+            for (offset, record) in missing.filter(|(_, record)| record.body.is_some()) {
+                // A file without records gives its name to the new one.
+                self.elements.pop_if(|last| last.base == offset);
+                match self.elements.last_mut() {
+                    Some(Element { end, kind: Kind::Journaled(records), .. }) if *end == offset => {
+                        records.push(record.clone());
+                        *end = offset.plus(1);
+                    }
+                    _ => self.elements.push(Element {
+                        base: offset,
+                        end: offset.plus(1),
+                        kind: Kind::Journaled(vec![record.clone()]),
+                    }),
+                }
+            }
+            from = element.end;
+            self.elements.push(element);
+        }
     }
 
     /// The files of a log that has none left but some in the taking: the log's next offset is at least in their names.
@@ -99,8 +160,14 @@ impl<'a> Chain<'a> {
 
     fn own(&mut self, own: &Own, next: Option<&Weighed>) {
         let base = own.name;
-        let limit = next.map(|next| limit(own, next));
         let pieces = &own.found.pieces;
+        // The journal's first record shows that all before it were durable.
+        let vouched = own.found.end(own.vouched, None).map(|last| base.plus(pieces[last].next()));
+        let journaled = self
+            .journaled
+            .map(|records| records.first)
+            .filter(|first| vouched.is_some_and(|end| end < *first));
+        let limit = next.map(|next| limit(own, next)).or(journaled);
         let cut = limit.map(|limit| limit.0.saturating_sub(base.0));
         // Of the last segment, what is behind the end was never confirmed; of others, nothing counts behind their end.
         let end = own.found.end(own.vouched, cut);
@@ -134,10 +201,7 @@ impl<'a> Chain<'a> {
             reached = end;
         }
         if own.carry {
-            // A new file of the same name takes its place by its rename; without one it is removed.
-            if !self.elements.iter().any(|element| element.base == base) {
-                self.remove.push(own.path.clone());
-            }
+            self.remove.push(own.path.clone());
         }
         if end.is_none() || short {
             let piece = &pieces[last];
@@ -181,12 +245,8 @@ impl<'a> Chain<'a> {
 
     /// The smallest class that holds the records: a file with many damages must not cost its size for each of them.
     fn size_for(&self, own: &Own, bytes: u64) -> (SizeClass, u64) {
-        let needed = RECORDS_POSITION + bytes;
-        let of_layout = self.sizes.and_then(|sizes| {
-            let fits = |class: &SizeClass| sizes.of(*class) >= needed;
-            SizeClass::ALL.into_iter().find(fits).map(|class| (class, sizes.of(class)))
-        });
-        of_layout.unwrap_or((own.header.class, own.header.capacity))
+        smallest_file(self.sizes, RECORDS_POSITION + bytes)
+            .unwrap_or((own.header.class, own.header.capacity))
     }
 
     /// A new last segment without records.
@@ -208,19 +268,19 @@ impl<'a> Chain<'a> {
         if self.elements.is_empty() {
             self.begin = Some(self.begin.map_or(file.name, |begin| begin.min(file.name)));
         }
-        let mut replaced = false;
         if last {
             let most = file.len.saturating_sub(RECORDS_POSITION) / HEADER_LEN as u64;
-            replaced = most == 0;
             self.empty(file.name.plus(most), None);
         }
-        if !replaced {
-            self.remove.push(file.path.clone());
-        }
+        self.remove.push(file.path.clone());
     }
 
     /// Lets each header say where the segment before it ends, and lays down the order of the steps.
-    fn link(self) {
+    fn link(mut self) {
+        // A new file of the same name takes an old one's place by its rename.
+        let is_replaced =
+            |path: &PathBuf| self.elements.iter().any(|new| path.ends_with(segment_file(new.base)));
+        self.remove.retain(|path| !is_replaced(path));
         let mut end = self.begin;
         let mut millis = 0;
         let mut writes = Vec::new();
@@ -270,6 +330,25 @@ impl<'a> Chain<'a> {
                         class,
                         capacity,
                         records,
+                        journaled: Vec::new(),
+                    }));
+                }
+                Kind::Journaled(journaled) => {
+                    let bytes =
+                        RECORDS_POSITION + journaled.iter().map(JournalRecord::len).sum::<u64>();
+                    let fitted = (SizeClass::Main, bytes.next_multiple_of(layout::TINY_MIN));
+                    let (class, capacity) = smallest_file(self.sizes, bytes).unwrap_or(fitted);
+                    let (previous_millis, records) = (millis, None);
+                    millis = journaled.iter().map(|record| record.millis).fold(millis, u64::max);
+                    declare(self.plan);
+                    writes.push(Step::NewSegment(NewSegment {
+                        base,
+                        previous_end,
+                        previous_millis,
+                        class,
+                        capacity,
+                        records,
+                        journaled,
                     }));
                 }
             }
@@ -289,6 +368,15 @@ impl<'a> Chain<'a> {
             steps.clear();
         }
     }
+}
+
+/// The smallest class whose files have so many bytes, and their size.
+fn smallest_file(sizes: Sizes, bytes: u64) -> Option<(SizeClass, u64)> {
+    let sizes = sizes?;
+    SizeClass::ALL
+        .into_iter()
+        .map(|class| (class, sizes.of(class)))
+        .find(|(_, size)| *size >= bytes)
 }
 
 /// Where `own` ends at most: where the next file says, or where it begins.

@@ -24,6 +24,7 @@ use crate::format::name::LogName;
 use crate::fs::FileSystem;
 use crate::inspect::{Finding, Gap};
 use crate::recovery::RecoverError;
+use crate::recovery::journal::JournalRecord;
 use crate::types::{LogId, Offset, SizeClass};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -57,6 +58,8 @@ pub struct NewSegment {
     pub capacity: u64,
     /// Its records; `None` if it begins empty, to keep the log's next offset.
     pub records: Option<Carried>,
+    /// Its records, if they are taken from the journal.
+    pub(crate) journaled: Vec<JournalRecord>,
 }
 
 /// One thing to do.
@@ -87,13 +90,20 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Keep { path } => write!(f, "copy {} to quarantine", path.display()),
-            Self::NewSegment(NewSegment { base, previous_end, records, .. }) => {
+            Self::NewSegment(NewSegment { base, previous_end, records, journaled, .. }) => {
                 match records {
                     Some(Carried { from, position, count, .. }) => write!(
                         f,
                         "make segment {base} with {count} records from {}, byte {position}",
                         from.display()
                     )?,
+                    None if !journaled.is_empty() => {
+                        write!(
+                            f,
+                            "make segment {base} with {} records from the journal",
+                            journaled.len()
+                        )?;
+                    }
                     None => write!(f, "make segment {base} without records")?,
                 }
                 if previous_end < base {

@@ -4,10 +4,11 @@ use super::chain::Chain;
 use super::weigh::{Fate, Weighed, weigh};
 use super::{LogPlan, Plan, RepairError, Sizes};
 use crate::error::DiskContext;
-use crate::format::BLOCK_LEN;
 use crate::format::layout::{self, LayoutError};
 use crate::format::name::LogName;
+use crate::format::{BLOCK_LEN, journal};
 use crate::fs::FileSystem;
+use crate::inspect::journal::{JOURNAL, JournalView};
 use crate::inspect::tree::find_logs;
 use crate::inspect::{Finding, Outcome};
 use crate::recovery::{Judged, RecoverError, Verdict, judge};
@@ -16,11 +17,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+/// What the data directory tells about all its logs.
+#[derive(Clone, Copy)]
+pub(super) struct Known<'a> {
+    pub(super) sizes: Sizes,
+    pub(super) journal: &'a JournalView,
+}
+
 pub(super) fn plan(
     fs: &dyn FileSystem,
     dir: &Path,
     log: Option<&LogName>,
-    plan_log: fn(&dyn FileSystem, String, &Path, Sizes) -> Result<LogPlan, RepairError>,
+    plan_log: fn(&dyn FileSystem, String, &Path, Known<'_>) -> Result<LogPlan, RepairError>,
 ) -> Result<Plan, RepairError> {
     let (sizes, layout) = read_layout(fs, dir)?;
     let logs = dir.join("logs");
@@ -46,11 +54,14 @@ pub(super) fn plan(
                 return Err(RepairError::Unreadable(finding));
             }
             names.extend(found.into_iter().map(|log| (log.name, log.path)));
+            let journal = dir.join(journal::DIR);
+            names.extend(fs.metadata(&journal).is_ok().then(|| (JOURNAL.to_owned(), journal)));
         }
     }
     let mut plan = Plan { layout, logs: Vec::new() };
+    let journal = &JournalView::read(fs, dir)?;
     for (name, path) in names {
-        let log = plan_log(fs, name, &path, sizes)?;
+        let log = plan_log(fs, name, &path, Known { sizes, journal })?;
         if !log.steps.is_empty() || log.refused.is_some() {
             plan.logs.push(log);
         }
@@ -83,12 +94,12 @@ pub(super) fn plan_live_log(
     fs: &dyn FileSystem,
     log: String,
     dir: &Path,
-    sizes: Sizes,
+    known: Known<'_>,
 ) -> Result<LogPlan, RepairError> {
     const LOOKS_MAX: usize = 8;
     let mut seen = None;
     for _ in 0..LOOKS_MAX {
-        match plan_log(fs, log.clone(), dir, sizes) {
+        match plan_log(fs, log.clone(), dir, known) {
             Err(RepairError::Recover(error)) if error.is_gone() => {}
             Err(RepairError::Disk(error)) if error.io().kind() == io::ErrorKind::NotFound => {}
             Ok(plan) if !plan.steps.is_empty() && seen.as_ref() != Some(&plan.damage) => {
@@ -104,7 +115,7 @@ pub(super) fn plan_log(
     fs: &dyn FileSystem,
     log: String,
     dir: &Path,
-    sizes: Sizes,
+    Known { sizes, journal }: Known<'_>,
 ) -> Result<LogPlan, RepairError> {
     let (damage, lost, steps) = (Vec::new(), Vec::new(), Vec::new());
     let dir = dir.to_path_buf();
@@ -143,7 +154,10 @@ pub(super) fn plan_log(
             Some(format!("{path} is damaged in more than 4096 places: restore it from a backup"));
         return Ok(plan);
     }
-    Chain::new(&mut plan, sizes).build(&weighed);
+    let journaled =
+        journal.records_of(&plan.log, plan.id).filter(|records| !records.list.is_empty());
+    plan.id = plan.id.or(journaled.map(|records| records.tag.id()));
+    Chain::new(&mut plan, sizes, journaled).build(&weighed);
     Ok(plan)
 }
 

@@ -60,6 +60,15 @@ pub(crate) struct TimeSeek {
 }
 
 impl TimeSeek {
+    /// The answer among records that begin at `first` and have these stamps.
+    pub(crate) fn among(self, first: Offset, stamps: impl Iterator<Item = u64>) -> Offset {
+        let right_max = self.now.saturating_add(AHEAD_MAX_MS);
+        let is_right = |stamp: &u64| *stamp <= right_max || self.millis > right_max;
+        let right = stamps.zip(first.0..).filter(|(stamp, _)| is_right(stamp));
+        let older = right.take_while(|(stamp, _)| *stamp < self.millis);
+        older.last().map_or(first, |(_, offset)| Offset(offset + 1))
+    }
+
     /// `known` gives what `keep` got for a segment, so that it is walked only once.
     ///
     /// A record with a wrong stamp is passed over only if an old one follows. The clock may be what is wrong, and then retention would

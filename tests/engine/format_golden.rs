@@ -3,11 +3,15 @@
 
 mod cases;
 mod dump;
+mod journal;
 
 use plimsoll::format::header::{Header, InUse};
 use plimsoll::format::{layout, name};
+use plimsoll::fs::OsFileSystem;
+use plimsoll::inspect::LogReader;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const WHAT_TO_DO: &str = "\
 The encoder and the golden file disagree. If that was not meant, mend the encoder.
@@ -63,7 +67,7 @@ fn every_file_in_the_folder_is_held() {
     let mut held: Vec<String> = cases::segments()
         .iter()
         .flat_map(|(name, _)| [format!("{name}.seg"), format!("{name}.txt")])
-        .chain(["LAYOUT", "node", "node.txt"].map(str::to_owned))
+        .chain(["LAYOUT", "journal", "journal.txt", "node", "node.txt"].map(str::to_owned))
         .collect();
     held.sort();
     let mut there: Vec<String> = fs::read_dir(golden(""))
@@ -104,6 +108,32 @@ fn the_small_data_directory_has_the_stored_bytes_and_reads_as_before() {
     let spare = fs::read(golden("node/spares/00000000000000000007.seg")).unwrap();
     text += &format!("\nspares/00000000000000000007.seg: {}", dump::segment(&spare, None));
     hold_text("node.txt", text.trim_start());
+}
+
+#[test]
+fn the_data_directory_with_a_journal_has_the_stored_bytes_and_reads_as_before() {
+    for (path, bytes) in journal::files() {
+        hold(&format!("journal/{path}"), &bytes);
+    }
+    let mut text = String::new();
+    for log in journal::LOGS {
+        let dir = golden("journal/logs").join(log);
+        let view = plimsoll::inspect::LogView::look(Arc::new(OsFileSystem), &dir, true).unwrap();
+        let mut reader = LogReader::in_view(view, plimsoll::Offset::ZERO).unwrap();
+        text += &format!("{log}\n");
+        while let Some(read) = reader.next().transpose() {
+            let Ok(record) = read else {
+                text += &format!("  damage at offset {}\n", reader.position());
+                break;
+            };
+            let (headers, payload) = (record.headers.len(), record.payload.escape_ascii());
+            text += &format!(
+                "  offset {}, {headers} bytes of headers: \"{payload}\"\n",
+                record.offset.unwrap()
+            );
+        }
+    }
+    hold_text("journal.txt", &text);
 }
 
 /// The hex lines of storage-format.md, `position  up to 16 bytes  meaning`, are those of `worked.seg`.

@@ -101,8 +101,8 @@ fn each_missing_line_and_each_line_too_many_is_named() {
 
 #[test]
 fn damage_is_not_taken_for_a_newer_release() {
-    let newer = signed("plimsoll layout 2\nanything\n");
-    assert_eq!(parse(newer.as_bytes()), Err(LayoutError::Newer(2)));
+    let newer = signed("plimsoll layout 3\nanything\n");
+    assert_eq!(parse(newer.as_bytes()), Err(LayoutError::Newer(3)));
     let damaged = encode(&ClassSizes::from_main(64 * MIB)).replace("layout 1", "layout 9");
     match parse(damaged.as_bytes()) {
         Err(LayoutError::Line { line: 1, found, .. }) => assert_eq!(found, "plimsoll layout 9"),

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod handles;
+mod journal;
 mod many_logs;
 mod outside;
 mod readers;

@@ -10,9 +10,14 @@ use std::time::Duration;
 #[test]
 #[ignore = "second tier"]
 fn case_I1_verify_never_calls_a_healthy_live_store_damaged() {
+    verify_beside_writers(false);
+    verify_beside_writers(true);
+}
+
+fn verify_beside_writers(use_journal: bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::default();
-    options.segment_size = 1 << 20;
+    (options.segment_size, options.journal, options.always_journal) = (1 << 20, use_journal, true);
     let node = Node::open(dir.path(), options).unwrap();
     let logs: Vec<_> = (0..3)
         .map(|at| LogName::new(&format!("live{at}")).unwrap())

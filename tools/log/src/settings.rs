@@ -207,7 +207,7 @@ mod tests {
             ("a.toml", "[limits]\n\nx = = 1\n", "a.toml: line 3: "),
             ("a.json", "{\n\"limits\": {\n,", "at line 3 column 1"),
             ("a.toml", "[broker]\nthreads =\u{a0}1", "no-break space"),
-            ("a.toml", "[broker]\nshard_log = “auto”", "curly quotes"),
+            ("a.toml", "[broker]\nwait_max = “1h”", "curly quotes"),
             ("a.json", "```json\n{}\n```", "code fence"),
             ("a.json", "{\n  // none\n}", "comments"),
             ("a.json", "[]", "a.json: invalid type: an array, expected an object"),

@@ -40,7 +40,7 @@ impl Logs {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         let store = Store::open(&self.dir)?;
-        let mut rows = look_at_all(&store, store.names()?);
+        let mut rows = look_at_all(&store, store.names()?)?;
         recover(&store, &mut rows)?;
         if as_json {
             output::line(Value::Array(rows.iter().map(Row::json).collect()))?;
@@ -51,21 +51,21 @@ impl Logs {
     }
 }
 
-fn look(store: &Store, name: LogName) -> Row {
+fn look(store: &Store, journal: &view::Journal, name: LogName) -> Row {
     let view = store.log_dir(&name).and_then(|dir| {
-        let view = view::look(&dir, false)?;
+        let view = journal.look(&dir, false)?;
         let cost = view::cost(&view)?;
         Ok((view, cost))
     });
     Row { name, view, unsettled: None }
 }
 
-fn look_at_all(store: &Store, names: Vec<LogName>) -> Vec<Row> {
-    let next = AtomicUsize::new(0);
+fn look_at_all(store: &Store, names: Vec<LogName>) -> Result<Vec<Row>, Failure> {
+    let (journal, next) = (view::Journal::read(store.dir())?, AtomicUsize::new(0));
     let work = || {
         let mut rows = Vec::new();
         while let Some(name) = names.get(next.fetch_add(1, Ordering::Relaxed)) {
-            rows.push(look(store, name.clone()));
+            rows.push(look(store, &journal, name.clone()));
         }
         rows
     };
@@ -78,7 +78,7 @@ fn look_at_all(store: &Store, names: Vec<LogName>) -> Vec<Row> {
         rows
     });
     rows.sort_by(|a, b| a.name.cmp(&b.name));
-    rows
+    Ok(rows)
 }
 
 /// Recovers the logs whose end is not known to be durable, if this process may, and looks at them again.
@@ -89,8 +89,9 @@ fn recover(store: &Store, rows: &mut [Row]) -> Result<(), Failure> {
         return Ok(());
     }
     let why = view::recover(store, &names)?;
+    let journal = view::Journal::read(store.dir())?;
     for row in rows.iter_mut().filter(|row| open(row)) {
-        *row = look(store, row.name.clone());
+        *row = look(store, &journal, row.name.clone());
         row.unsettled = why.or(open(row).then_some(Unsettled::NotRecovered));
     }
     Ok(())

@@ -52,11 +52,11 @@ fn a_newer_layout_is_named_with_what_this_release_reads() {
     feed("append {} orders", &dir.data(), b"one\n").exits(0);
     let layout = dir.data().join("LAYOUT");
     // What a newer release writes behind the first line this one does not know; the CRC32 it does.
-    let body = "plimsoll layout 2\nmain 67108864\nsomething new\n";
+    let body = "plimsoll layout 3\nmain 67108864\nsomething new\n";
     let text = format!("{body}crc32 {:08x}\n", crc32fast::hash(body.as_bytes()));
     fs::write(&layout, &text).unwrap();
     for line in OPENERS {
-        run(line, &dir.data()).exits(3).says(&["LAYOUT", "layout 2", "up to 1"]);
+        run(line, &dir.data()).exits(3).says(&["LAYOUT", "layout 3", "up to 2"]);
     }
     assert_eq!(fs::read_to_string(&layout).unwrap(), text);
     fs::write(&layout, "something else\n").unwrap();

@@ -230,11 +230,11 @@ fn a_damaged_layout_is_damage_and_a_newer_one_is_refused() {
     for line in ["verify {}", "inspect {}", "logs {}", "read {} a", "repair {}"] {
         run(line, &dir.data()).exits(1);
     }
-    let body = "plimsoll layout 2\nsomething else\n";
+    let body = "plimsoll layout 3\nsomething else\n";
     let newer = format!("{body}crc32 {:08x}\n", crc32fast::hash(body.as_bytes()));
     std::fs::write(&path, &newer).unwrap();
     for line in ["verify {}", "logs {}", "read {} a", "repair {}", "repair {} --yes"] {
-        run(line, &dir.data()).exits(3).says(&["LAYOUT", "layout 2"]);
+        run(line, &dir.data()).exits(3).says(&["LAYOUT", "layout 3"]);
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap(), newer);
 }

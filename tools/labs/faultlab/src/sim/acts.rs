@@ -74,7 +74,7 @@ enum Lens {
 /// too seldom: so each does a part, and some of that often.
 #[derive(Clone, Debug)]
 pub struct Habits {
-    logs: &'static [&'static str],
+    pub logs: &'static [&'static str],
     lens: Lens,
     acts: Vec<Act>,
     /// Which kinds of calls fail; any if none is named.

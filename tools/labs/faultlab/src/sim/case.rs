@@ -132,6 +132,9 @@ impl fmt::Display for Case {
             What::Check(name) => writeln!(out, "check {name}")?,
             What::Lives(run) => {
                 writeln!(out, "lives {}", run.seed)?;
+                if run.journal {
+                    writeln!(out, "journal")?;
+                }
                 if let Some(lives) = run.lives {
                     writeln!(out, "only {lives}")?;
                 }
@@ -187,7 +190,9 @@ impl FromStr for Case {
                         known::check(rest).ok_or_else(|| format!("no check {rest}"))?;
                         what = Some(What::Check(rest.to_owned()));
                     }
-                    ("lives", None) => what = Some(What::Lives(Run::of(number(rest)?))),
+                    ("lives", None) => {
+                        what = Some(What::Lives(Run { journal: false, ..Run::of(number(rest)?) }))
+                    }
                     ("end", Some(What::Plan(_, ends))) if ends.len() < 2 => ends.push(end(rest)?),
                     (_, Some(What::Lives(run))) => part(run, word, rest)?,
                     _ => return Err(format!("{word:?} is not expected here")),
@@ -215,6 +220,7 @@ fn end(text: &str) -> Result<End, String> {
 
 fn part(run: &mut Run, word: &str, rest: &str) -> Result<(), String> {
     match (word, rest.split_once(['.', ' '])) {
+        ("journal", None) => run.journal = true,
         ("only", None) => run.lives = Some(number(rest)?),
         ("without", None) => run.without_lives.extend([number(rest)?]),
         ("without", Some((life, action))) => {

@@ -160,4 +160,11 @@ survives! {
     every_call_of_filling_what_is_kept_back_may_fail: "pool_kept_back_is_filled_again";
     every_call_of_the_last_generation_may_fail: "pool_last_generation_3";
     every_call_of_releasing_may_fail: "pool_released";
+    every_call_of_a_new_journal_may_fail: "journal_first";
+    every_call_of_an_atomic_commit_may_fail: "journal_atomic";
+    every_call_of_freeing_the_journal_may_fail: "journal_freed";
+    every_call_of_a_recovery_of_the_journal_may_fail: "journal_recovery";
+    every_call_of_a_dependent_commit_may_fail: "journal_dependency";
+    every_call_of_a_cut_with_the_journal_may_fail: "journal_cut";
+    every_call_of_a_deletion_with_the_journal_may_fail: "journal_delete";
 }

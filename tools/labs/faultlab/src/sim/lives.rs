@@ -8,6 +8,7 @@ use super::aloud::say;
 use super::commits::CommitPath;
 use super::crash::{Crash, Point};
 use super::faults::goes_on;
+use super::journal;
 use super::random::Random;
 use super::rot;
 use super::weather;
@@ -37,6 +38,8 @@ pub struct Run {
     pub seed: u64,
     /// How commits are written; by the seed, unless a case says it.
     pub path: CommitPath,
+    /// Whether it uses the journal; by the seed, unless a case says it.
+    pub journal: bool,
     /// Only so many lives, none where the seed says it.
     pub lives: Option<u64>,
     /// Lives left out, with the crashes that end them.
@@ -51,7 +54,8 @@ pub struct Run {
 
 impl Run {
     pub fn of(seed: u64) -> Self {
-        Self { seed, path: CommitPath::of_seed(seed), ..Self::default() }
+        let journal = Random::of(&[seed, JOURNAL]).below(2) == 0;
+        Self { seed, path: CommitPath::of_seed(seed), journal, ..Self::default() }
     }
 }
 
@@ -77,6 +81,9 @@ pub struct Met {
 const WEATHER: u64 = 0x77_65_61;
 /// Marks what is drawn for unwritten extents.
 const EXTENTS: u64 = 0x65_78_74;
+
+/// Marks what is drawn for [`journal`].
+const JOURNAL: u64 = 0x6a_6f_75;
 
 /// What a run is made of, beside its lives.
 fn begin(run: &Run) -> (World, Habits, u64) {
@@ -128,6 +135,8 @@ fn begin(run: &Run) -> (World, Habits, u64) {
 fn live(world: &mut World, habits: &Habits, run: &Run, number: u64, note: &mut Note<'_>) -> Crash {
     let mut random = Random::of(&[run.seed, number]);
     (world.faulty, world.broken) = (false, false);
+    // In the other lives only atomic commits use it, until they have made it look busy.
+    world.shares = run.journal && Random::of(&[run.seed, number, JOURNAL]).below(4) != 0;
     let actions = random.below(habits.most + 1);
     let (doomed, closes) = (random.below(6) != 0, random.below(2) == 0);
     // In the action with this number, or, by the one behind the last, while it recovers; and some calls later.
@@ -160,6 +169,10 @@ fn live(world: &mut World, habits: &Habits, run: &Run, number: u64, note: &mut N
             let mut random = Random::of(&[run.seed, number, action]);
             habits.act(world, &mut random, &mut staged);
             random.0.hash(&mut note.choices);
+            let mut more = Random::of(&[run.seed, number, action, JOURNAL]);
+            if run.journal && more.below(3) == 0 {
+                journal::act(world, &mut more, &mut staged, habits.logs);
+            }
             let mut weather = Random::of(&[run.seed, number, action, WEATHER]);
             if world.pressure && !world.dead() && weather.below(2) == 0 {
                 weather::change(world, &mut weather);
@@ -231,6 +244,7 @@ pub fn run(run: &Run, hashes: bool, met: &mut Met) {
     world.work();
     world.check_generations();
     world.close();
+    world.shares = false;
     world.recover();
     world.check_budget();
     world.came_to_an_end();

@@ -13,6 +13,7 @@ pub mod cuts;
 pub mod explore;
 pub mod faults;
 pub mod fill;
+pub mod journal;
 pub mod lives;
 pub mod oracle;
 pub mod planted;
@@ -36,7 +37,9 @@ use explore::Plan;
 
 /// Every plan.
 pub fn all() -> impl Iterator<Item = &'static Plan> {
-    [scripts::PLANS, pool::PLANS, cuts::PLANS, space::PLANS, fill::PLANS].into_iter().flatten()
+    [scripts::PLANS, pool::PLANS, cuts::PLANS, space::PLANS, fill::PLANS, journal::PLANS]
+        .into_iter()
+        .flatten()
 }
 
 /// The plan of this name, if there is one.
@@ -160,4 +163,15 @@ plans! {
     fill_with_the_first_commit
     fill_behind_records
     fill_fails
+    journal_first
+    journal_atomic
+    journal_freed
+    journal_recovery
+    journal_and_file_in_turn
+    journal_dependency
+    journal_cut
+    journal_delete
+    journal_heal
+    journal_heals_a_log
+    journal_on_a_full_disk
 }

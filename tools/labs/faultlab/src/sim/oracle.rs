@@ -112,6 +112,10 @@ pub struct Oracle {
     life: u32,
     /// Every directory that was on the way to a log.
     folders: BTreeSet<String>,
+    /// For each batch, an offset that is not behind its own.
+    earliest: BTreeMap<usize, u64>,
+    /// If a record of the first batch is there, all records of the second are.
+    needs: Vec<(usize, usize)>,
 }
 
 const FILLER: u8 = b'.';
@@ -192,6 +196,17 @@ impl Oracle {
         batch
     }
 
+    pub fn staged_at(&mut self, batch: usize, earliest: u64) {
+        self.earliest.insert(batch, earliest);
+    }
+
+    /// These batches are one atomic commit, which may depend on an earlier batch.
+    pub fn together(&mut self, batches: &[usize], after: Option<usize>) {
+        for batch in batches {
+            self.needs.extend(batches.iter().chain(&after).map(|needed| (*batch, *needed)));
+        }
+    }
+
     /// Takes bytes that the test made itself.
     pub fn appending_payload(&mut self, log: &str, behind_number: &[u8]) -> usize {
         let number = self.appending(log, &[128]);
@@ -262,6 +277,10 @@ impl Oracle {
     /// The log must have been read since its last append.
     pub fn cutting(&mut self, log: &str, at: u64, is_reset: bool) {
         self.model(log).cutting = Some((at, is_reset));
+    }
+
+    pub fn is_cutting(&self, log: &str) -> bool {
+        self.logs.get(log).is_some_and(|model| model.cutting.is_some())
     }
 
     pub fn cut(&mut self, log: &str, is_done: bool) {
@@ -357,6 +376,28 @@ impl Oracle {
         self.check_confirmed(log, model.incarnation, head, &numbers);
         let model = self.model(log);
         model.shown = (head..).zip(numbers).collect();
+    }
+
+    /// After a start, when all logs were read: no atomic commit is there in part, or without what it depends on.
+    pub fn check_commits(&mut self) {
+        let shown = self.logs.values().flat_map(|model| model.shown.values().copied());
+        let shown = BTreeSet::from_iter(shown);
+        for (batch, needed) in std::mem::take(&mut self.needs) {
+            let Written { record, .. } = &self.written[needed];
+            // Records that were truncated, cut or deleted are missing rightly.
+            let is_kept = self.logs.get(&record.log).is_some_and(|model| {
+                let earliest = self.earliest.get(&needed);
+                model.incarnation == record.incarnation && Some(&model.truncate_asked) <= earliest
+            });
+            let records = (needed..).zip(&self.written[needed..]);
+            for (number, record) in records.take_while(|(_, record)| record.batch == needed) {
+                let may_lack = !is_kept || record.said == Said::Dropped || !shown.contains(&batch);
+                assert!(
+                    may_lack || shown.contains(&number),
+                    "I14: {batch} is there without {number}"
+                );
+            }
+        }
     }
 
     /// The number of each record shown, with its bytes compared.

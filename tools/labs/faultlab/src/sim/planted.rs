@@ -252,6 +252,15 @@ planted! {
     planted_shortened_before_roll_is_caught: ShortenedBeforeRoll, By::Plan("shrink");
     planted_unused_space_kept_is_caught: UnusedSpaceKept,
         By::Check("files_fit_their_records", space::files_fit_their_records);
+    planted_half_an_atomic_commit_is_caught: UnfinishedCommitReplayed, By::Plan("journal_atomic");
+    planted_deleted_log_replayed_is_caught: DeletedLogReplayed, By::Plan("journal_delete");
+    planted_cut_keeps_journal_entries_is_caught: CutKeepsJournalEntries, By::Plan("journal_cut");
+    planted_offsets_reused_before_journal_heals_is_caught: OffsetsReusedBeforeJournalHeals,
+        By::Plan("journal_heal");
+    planted_journal_passes_file_is_caught: JournalPassesFile, By::Plan("journal_and_file_in_turn");
+    planted_journal_freed_before_write_out_is_caught: JournalFreedBeforeWriteOut,
+        By::Plan("journal_freed");
+    planted_written_records_replayed_is_caught: WrittenRecordsReplayed, By::Plan("journal_recovery");
     planted_zeros_over_last_block_is_caught: ZerosOverLastBlock, By::Plan("fill_behind_records");
     planted_reserve_not_filled_is_caught: ReserveNotFilled,
         By::Check("reserve_is_filled", fill::reserved_files_are_filled);

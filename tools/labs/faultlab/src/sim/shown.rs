@@ -74,6 +74,7 @@ impl World {
         // What could not be made durable is not tidied up either, nor is what could not be removed.
         if !self.dead() && !self.broken && self.logs.values().all(|log| log.stopped().is_none()) {
             self.checks += 1;
+            self.oracle.check_commits();
             self.check_files();
         }
     }
@@ -95,6 +96,7 @@ impl World {
         let spares = format!("{DATA}/spares/");
         let (spares, mut found): (Vec<String>, Vec<String>) =
             found.into_iter().partition(|path| path.starts_with(&spares));
+        found.retain(|path| !path.starts_with(&format!("{DATA}/journal/")));
         if self.full() {
             // What a full disk lets nobody rename is emptied later.
             let trash = format!("{DATA}/trash/");

@@ -9,7 +9,7 @@ use plimsoll::error::{AppendError, CommitError, CommitFailure, Outcome, PublishE
 use plimsoll::format::layout::{self, ClassSizes};
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Fault, SimFileSystem};
-use plimsoll::permit::Decision;
+use plimsoll::permit::{Decision, Permit};
 use plimsoll::types::Generation;
 use plimsoll::{
     Log, LogName, LogOptions, NewRecord, Node, NodeOptions, Offset, PoolStats, Size, Ticket,
@@ -35,8 +35,10 @@ const MOST_CALLS: u64 = 100_000;
 /// A batch that is staged.
 #[derive(Debug)]
 pub struct Staged {
-    batch: usize,
-    ticket: Ticket,
+    pub(super) batch: usize,
+    pub(super) ticket: Ticket,
+    /// The other batches of an atomic commit, each with its first offset.
+    pub(super) others: Vec<(usize, u64)>,
 }
 
 /// See the top of the file. Once the process is dead every call does nothing.
@@ -63,6 +65,8 @@ pub struct World {
     pub last: Option<Generation>,
     /// See [`World::with_pool`].
     pub pooled: bool,
+    /// Small appends go to the journal, although no other log is busy.
+    pub shares: bool,
     /// How often something was compared with what must hold.
     pub checks: u64,
     /// How many calls were said.
@@ -124,6 +128,7 @@ impl World {
             options: only_reuse(),
             last: None,
             pooled: false,
+            shares: false,
             checks: 0,
             said: Cell::new(0),
             node: None,
@@ -146,6 +151,7 @@ impl World {
             options: self.options.clone(),
             last: self.last,
             pooled: self.pooled,
+            shares: self.shares,
             ..Self::of(fs, self.oracle.clone())
         }
     }
@@ -214,6 +220,7 @@ impl World {
         self.say(format_args!("start"));
         self.oracle.begin_life();
         (self.heals, self.reopened) = (false, false);
+        self.options.always_journal = self.shares;
         let builder = Node::builder(DATA)
             .options(self.options.clone())
             .file_system(Arc::new(self.fs.process()))
@@ -279,6 +286,10 @@ impl World {
                     self.oracle.opened(log);
                 }
                 self.logs.insert(log.to_owned(), open);
+                // Only now can it tell what became of a cut.
+                if self.oracle.is_cutting(log) {
+                    self.read(log);
+                }
             }
             Err(error) => self.expect_error("opening fails", &error),
         }
@@ -336,6 +347,7 @@ impl World {
             return None;
         }
         let batch = self.oracle.appending(log, lens);
+        self.oracle.staged_at(batch, self.log(log).durable().0);
         self.say(format_args!("stage {batch} in {log} at {}: {lens:?}", self.log(log).tail()));
         self.stage_batch_as(class, log, batch)
     }
@@ -350,23 +362,14 @@ impl World {
         let new: Vec<_> =
             records.iter().map(|(headers, payload)| NewRecord { headers, payload }).collect();
         let bytes = records.iter().map(|(headers, payload)| (headers.len() + payload.len()) as u64);
-        let permit = match self.log(log).admit(class, bytes.sum()) {
-            Decision::Admit(permit) => permit,
-            Decision::Delay { wait, permit } => {
-                self.clock.advance(wait);
-                permit
-            }
-            Decision::Refuse(limited) => {
-                self.say(format_args!("refused {batch}: {limited}"));
-                super::weather::may_refuse(self, &limited);
-                self.answered(batch, Outcome::NotWritten);
-                return None;
-            }
+        let Some(permit) = self.permit(class, log, bytes.sum()) else {
+            self.answered(batch, Outcome::NotWritten);
+            return None;
         };
         let watched = class == WriteClass::Publish && self.is_only_full();
         let before = watched.then(|| self.pool());
         let staged = match self.log(log).append(permit, &new) {
-            Ok(ticket) => Some(Staged { batch, ticket }),
+            Ok(ticket) => Some(Staged { batch, ticket, others: Vec::new() }),
             Err(error) => {
                 self.refused(batch, &error);
                 None
@@ -378,16 +381,33 @@ impl World {
         staged
     }
 
-    fn refused(&mut self, batch: usize, error: &AppendError) {
+    /// After any delay. `None` if it is refused.
+    pub(super) fn permit(&self, class: WriteClass, log: &str, bytes: u64) -> Option<Permit> {
+        match self.log(log).admit(class, bytes) {
+            Decision::Admit(permit) => Some(permit),
+            Decision::Delay { wait, permit } => {
+                self.clock.advance(wait);
+                Some(permit)
+            }
+            Decision::Refuse(limited) => {
+                self.say(format_args!("refused: {limited}"));
+                super::weather::may_refuse(self, &limited);
+                None
+            }
+        }
+    }
+
+    pub(super) fn refused(&mut self, batch: usize, error: &AppendError) {
         self.say(format_args!("refused {batch}: {error}"));
         match error {
             AppendError::Limited(limited) => super::weather::may_refuse(self, limited),
+            AppendError::DependencyFailed => {}
             error => self.expect_error("an append is refused", error),
         }
         self.answered(batch, PublishError::Append(error.clone()).outcome());
     }
 
-    fn answered(&mut self, batch: usize, outcome: Outcome) {
+    pub(super) fn answered(&mut self, batch: usize, outcome: Outcome) {
         // What a dead process says nobody hears.
         if !self.dead() {
             self.oracle.refused(batch, outcome);
@@ -401,7 +421,7 @@ impl World {
 
     /// Waits for a staged batch. Says whether it was confirmed.
     pub fn settle(&mut self, staged: Staged) -> bool {
-        let Staged { batch, mut ticket } = staged;
+        let Staged { batch, mut ticket, others } = staged;
         // Every second one is polled first, and so committed as an event loop does it.
         let polled = (batch % 2 == 1)
             .then(|| Pin::new(&mut ticket).poll(&mut Context::from_waker(Waker::noop())));
@@ -413,6 +433,7 @@ impl World {
             Ok(appended) => {
                 self.say(format_args!("confirmed {batch} at {}", appended.first));
                 self.oracle.confirmed(batch, appended.first.0);
+                others.into_iter().for_each(|(batch, first)| self.oracle.confirmed(batch, first));
                 true
             }
             Err(error) => {
@@ -423,6 +444,7 @@ impl World {
                     self.expect_error("a commit fails", &error);
                 }
                 self.answered(batch, error.outcome);
+                others.into_iter().for_each(|(batch, _)| self.answered(batch, error.outcome));
                 false
             }
         }

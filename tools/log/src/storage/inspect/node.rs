@@ -24,6 +24,11 @@ fn total(report: &NodeReport) -> Cost {
     Cost::sum(report.logs.iter().map(|(_, log)| Cost::of(log)))
 }
 
+/// How many records are only in the journal.
+fn journaled(report: &NodeReport) -> u64 {
+    report.logs.iter().map(|(_, log)| log.journaled).sum()
+}
+
 pub(crate) fn layout(view: &LayoutView) -> String {
     match view {
         LayoutView::Valid(sizes) => {
@@ -65,6 +70,10 @@ fn lines(report: &NodeReport) -> Vec<(&'static str, String)> {
             ),
         ),
     ];
+    if let Some(files) = &report.journal {
+        let (bytes, records) = (size(files.disk_bytes), thousands(journaled(report)));
+        out.push(("journal", format!("{bytes} on disk; records that only it has: {records}")));
+    }
     for (title, kept) in [("trash", &report.trash), ("quarantine", &report.quarantine)] {
         if !kept.is_empty() {
             let files = kept.iter().map(|kept| kept.files).sum();
@@ -146,6 +155,9 @@ pub(crate) fn json(report: &NodeReport) -> Value {
         "layout": layout_json(&report.layout), "held": report.held,
         "total": sum,
         "logs": report.logs.iter().map(log).collect::<Vec<Value>>(),
+        "journal": report.journal.as_ref().map(|files| {
+            json!({ "disk_bytes": files.disk_bytes, "records": journaled(report) })
+        }),
         "spares": report.spares.iter().map(spare).collect::<Vec<Value>>(),
         "trash": report.trash.iter().map(kept).collect::<Vec<Value>>(),
         "quarantine": report.quarantine.iter().map(kept).collect::<Vec<Value>>(),

@@ -1,0 +1,215 @@
+//! Reads the journal of a data directory, and goes on past damage.
+
+use super::cursor::{Cursor, Next};
+use super::records::records;
+use super::segment::read_header;
+use crate::error::{Damage, DiskContext, DiskError};
+use crate::format::journal::{DIR, Tag};
+use crate::format::name::parse_segment_file;
+use crate::format::record::HEADER_LEN;
+use crate::fs::FileSystem;
+use crate::planted::{self, Fault};
+use crate::recovery;
+use crate::recovery::journal::{JournalRecords, Replay};
+use crate::types::{LogId, Offset};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// What reports call the journal. No log can have this name.
+pub(crate) const JOURNAL: &str = "(journal)";
+
+/// What the journal of a data directory holds for its logs, at one moment.
+#[derive(Debug, Default)]
+pub struct JournalView {
+    /// The data directory.
+    data: PathBuf,
+    pub(crate) replay: Replay,
+    /// Entries before this number are known to be durable.
+    vouched: u64,
+    /// Damage that may have hit any log.
+    pub(crate) damage: Option<Damage>,
+    /// Of each deleted log that has entries: its number in the trash, and that of its newest entry.
+    pub(crate) deleted: Vec<(u64, u64)>,
+}
+
+/// The records of one log in the journal.
+#[derive(Clone, Debug, Default)]
+pub(super) struct JournalPart {
+    pub(super) records: JournalRecords,
+    /// Behind the last record that continues the log's files, and behind the last of those that is known to be durable.
+    pub(super) end: Offset,
+    pub(super) vouched: Offset,
+    pub(super) damage: Option<Damage>,
+}
+
+impl JournalPart {
+    /// What its records take from this offset on.
+    pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
+        self.records.from(offset).map(|(_, record)| record.len()).sum()
+    }
+}
+
+impl JournalView {
+    /// Reads the journal of a data directory. Without a journal the view is empty. Blocks on reads.
+    ///
+    /// # Errors
+    /// A file cannot be read. Damage is no error.
+    pub fn read(fs: &dyn FileSystem, data: &Path) -> Result<Self, DiskError> {
+        let dir = data.join(DIR);
+        let mut view = Self { data: data.to_path_buf(), ..Self::default() };
+        let names = match fs.list(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(view),
+            listed => listed.disk("list", &dir)?,
+        };
+        let mut files = Vec::new();
+        for entry in names {
+            let Some(base) = parse_segment_file(&entry.name) else { continue };
+            let path = dir.join(entry.name);
+            let previous_end = match fs.open_read(&path).and_then(|file| read_header(&*file)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                read => match read.disk("read", &path)?.map(|header| header.in_use) {
+                    Ok(Some(in_use)) if in_use.base == base => in_use.previous_end,
+                    // It is just being taken.
+                    Ok(_) => continue,
+                    Err(_) => base,
+                },
+            };
+            files.push((path, previous_end, base));
+        }
+        // Only the checkpoint shows that the last entry was durable.
+        let last = recovery::look(fs, &dir).ok().and_then(|look| look.damage?.offset);
+        view.replay = Replay::new(files.first().map_or(0, |(.., base)| base.0));
+        for (at, (path, previous_end, base)) in files.iter().enumerate() {
+            view.replay.skip_to(previous_end.0, false);
+            view.replay.skip_to(base.0, true);
+            view.vouched = base.0;
+            let end = files.get(at + 1).map(|(_, end, _)| end.0);
+            match records(fs, path).map(|records| records.cursor) {
+                // A running node frees only what the logs' files hold.
+                Err(error) if error.io().kind() == io::ErrorKind::NotFound => {}
+                Ok(None) => {}
+                Ok(Some(cursor)) => view.read_file(cursor, base.0, end).disk("read", path)?,
+                Err(error) => return Err(error),
+            }
+            view.replay.forget_written();
+        }
+        let end = view.replay.end;
+        if last == Some(Offset(end.number)) && end.bytes > 0 {
+            view.replay.skip_to(end.number + 1, false);
+        }
+        view.damage = view.replay.finish().map(|number| Damage {
+            file: (files.iter().rfind(|(.., base)| base.0 <= number))
+                .map_or(dir, |(path, ..)| path.clone()),
+            position: 0,
+            offset: Some(Offset(number)),
+            detail: "entries of the journal are damaged, and any log may have lost records".into(),
+        });
+        view.leave_out_deleted(fs)?;
+        Ok(view)
+    }
+
+    /// The same for the data directory that holds the log in `dir`. The view is empty if there is none.
+    ///
+    /// # Errors
+    /// As [`JournalView::read`].
+    pub fn around(fs: &dyn FileSystem, dir: &Path) -> Result<Self, DiskError> {
+        Self::data_dir_of(fs, dir).map_or_else(|| Ok(Self::default()), |data| Self::read(fs, &data))
+    }
+
+    /// The data directory with a journal that holds the log in `dir`.
+    #[must_use]
+    pub fn data_dir_of(fs: &dyn FileSystem, dir: &Path) -> Option<PathBuf> {
+        let dir = fs.resolve(dir).ok()?;
+        let logs = dir.ancestors().skip(1).filter(|folder| folder.ends_with("logs"));
+        let has = |data: &Path, name: &str| fs.metadata(&data.join(name)).is_ok();
+        let data = logs.filter_map(Path::parent).find(|data| has(data, DIR) && has(data, "LOCK"));
+        data.map(Path::to_path_buf)
+    }
+
+    /// Reads up to the entry `end`. The last file ends at the first gap that no later record calls durable.
+    fn read_file(&mut self, mut cursor: Cursor, base: u64, end: Option<u64>) -> io::Result<()> {
+        let (mut ends, mut searched_from) = (Vec::new(), None);
+        while end.is_none_or(|end| base + cursor.next_relative() < end) {
+            let (position, expected) = (cursor.position(), cursor.next_relative());
+            match cursor.step()? {
+                Next::Record(at) => {
+                    let Some(bytes) = cursor.read(&at)? else { break };
+                    let (headers, rest) =
+                        bytes[HEADER_LEN..].split_at(at.header.headers_len.into());
+                    self.replay.skip_to(base + expected, false);
+                    self.replay.take(
+                        headers,
+                        &rest[..at.header.payload_len as usize],
+                        at.header.millis,
+                    );
+                    ends.push((at.end(), self.replay.end.number));
+                }
+                // It then looks here again, because a running node may have written meanwhile.
+                Next::Stop(_) if end.is_none() && searched_from != Some(position) => {
+                    let mut from = *searched_from.insert(position);
+                    while let Some(at) = cursor.find(from)? {
+                        from = at.end();
+                    }
+                    if cursor.claim().is_none_or(|(claim, _)| claim <= position) {
+                        break;
+                    }
+                }
+                Next::Stop(_) => match cursor.find_fitting(position, expected, &mut 0)? {
+                    Some(at) => cursor.seek(at.position, at.header.relative.into()),
+                    None => break,
+                },
+            }
+        }
+        let claim = cursor.claim().map_or(0, |(claim, _)| claim);
+        self.vouched = ends.iter().rfind(|(end, _)| *end <= claim).map_or(base, |(_, next)| *next);
+        Ok(())
+    }
+
+    /// A deleted log's directory stays in the trash for as long as the journal has entries of it.
+    fn leave_out_deleted(&mut self, fs: &dyn FileSystem) -> Result<(), DiskError> {
+        if self.replay.logs.is_empty() || planted::is(Fault::DeletedLogReplayed) {
+            return Ok(());
+        }
+        let trash = self.data.join("trash");
+        let entries = match fs.list(&trash) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.disk("list", &trash)?,
+        };
+        let number = |name: &Path| u64::from_str_radix(name.file_stem()?.to_str()?, 16).ok();
+        let numbers = entries.iter().filter_map(|entry| number(entry.name.as_ref()));
+        let numbers = std::collections::BTreeSet::from_iter(numbers);
+        self.replay.logs.retain(|name, log| {
+            let number = numbers.get(&log.tag.in_trash(name.as_str()));
+            self.deleted.extend(number.copied().zip(log.newest));
+            number.is_none()
+        });
+        Ok(())
+    }
+
+    /// The records of a log whose files have this identity.
+    pub(crate) fn records_of(&self, name: &str, id: Option<LogId>) -> Option<&JournalRecords> {
+        self.replay.logs.get(name).filter(|log| id.is_none_or(|id| Tag::of(id) == log.tag))
+    }
+
+    /// What it has for the log in `dir`, whose files end at `end`.
+    pub(super) fn part(
+        &self,
+        fs: &dyn FileSystem,
+        dir: &Path,
+        (id, end): (Option<LogId>, Offset),
+    ) -> Option<JournalPart> {
+        if self.replay.logs.is_empty() {
+            return None;
+        }
+        let (dir, logs) = (fs.resolve(dir).ok()?, fs.resolve(&self.data.join("logs")).ok()?);
+        let records = self.records_of(dir.strip_prefix(logs).ok()?.to_str()?, id)?;
+        if records.list.is_empty() || records.end() < end {
+            return None;
+        }
+        let (end, damage) = records.continuing(end, &self.data.join(DIR));
+        let durable = records.list.iter().take_while(|record| record.at.number < self.vouched);
+        // A record is put into the journal only when all before it are durable, or are there too.
+        let vouched = records.first.plus(durable.count() as u64).min(end);
+        Some(JournalPart { records: records.clone(), end, vouched, damage })
+    }
+}
