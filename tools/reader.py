@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reader for logs in the storage format, layout version 1.
+"""Reader for logs in the storage format, layout versions 1 and 2.
 
     reader.py records PATH [--log NAME] [--json | --payloads] [--since MS]
     reader.py header PATH [--log NAME]
@@ -30,7 +30,7 @@ import sys
 import tempfile
 import time
 import zlib
-from typing import NamedTuple, Optional
+from typing import NamedTuple, Optional, Sequence
 
 # ---------------------------------------------------------------- constants
 
@@ -53,12 +53,16 @@ LE16 = struct.Struct("<H")
 LE32 = struct.Struct("<I")
 LE64 = struct.Struct("<Q")
 PAIR_HEAD = struct.Struct("<BH")
+ENTRY_HEAD = struct.Struct("<IH")
+LABEL_FIELDS = struct.Struct("<BBBQQ")
 ZEROES = [bytes(n) for n in range(8)]
 
 SPARE, IN_USE = 1, 2
 STATES = {1: "spare", 2: "in use"}
 CLASSES = {1: "tiny", 2: "small", 3: "main"}
 ORIGINS = {0: "none", 1: "roll", 2: "heal", 3: "repair"}
+RECORD, CUT, LOST = 1, 2, 3         # section 12.1: a label's kinds and flags
+CONTINUES, UNFINISHED = 1, 2
 
 CHUNK = 1 << 20                     # bytes read at a time
 KEY_BUDGET = 4 * W                  # section 6: lengths of the records tried for a key
@@ -857,15 +861,17 @@ class Outcome:
         return max(claims)
 
 
-def read_segment(segment, header, sealed_at=None, take=None):
+def read_segment(segment, header, sealed_at=None, take=None, start=(FIRST, 0)):
     """Sections 4 to 6: walk a segment that is in use, and judge its end.
 
     `sealed_at` is the next segment's previous end, None in a last segment.
+    `start` is the position and the relative offset of the first record to read.
     Damage is reported only if a second walk from Stop stops there again and
     the file is still the same segment (section 6, "looking at a live node").
     """
     end = None if sealed_at is None else sealed_at - header.base
     walk = Walk(segment, header.key, header.generation, end)
+    walk.position, walk.expected = start
     outcome = Outcome(walk, header.base)
     try:
         outcome.checkpoint = passed = read_checkpoint(segment, expected_by(header))
@@ -1134,6 +1140,7 @@ class LogReader:
         self.log_ids = [self.segments[0].header.log_id] if self.segments else []
         self.fates = self.judge_files()
         self.reached = 0            # the offset behind the last record read
+        self.earlier = len(report.findings)     # those are not about this log
 
     def check(self):
         """Judge and read every file, damaged ones included."""
@@ -1270,35 +1277,46 @@ def state_text(header):
     return f"header of a spare, generation {header.generation}"
 
 
-def past_wrong_stamps(segments: list, found: int, stamp: int, moment: int) -> int:
+def past_wrong_stamps(segments: list, found: int, stamp: int, moment: int, newest: Sequence[Record]) -> int:
     """Section 5, time: passes over the old records behind a stamp from a wrong clock."""
     right_max = time.time() * 1000 + 3_600_000
     searching = moment <= right_max < stamp
     ends = [entry.header.previous_end for entry in segments[1:]] + [None]
-    for entry, end in zip(segments, ends):
-        def take(record, base: int = entry.header.base) -> None:
-            nonlocal found, searching
-            if searching and base + record.relative >= found and record.millis <= right_max:
-                searching = record.millis < moment
-                found = base + record.relative + 1 if searching else found
 
+    def take(base: int, record: Record) -> None:
+        nonlocal found, searching
+        if searching and base + record.relative >= found and record.millis <= right_max:
+            searching = record.millis < moment
+            found = base + record.relative + 1 if searching else found
+
+    for entry, end in zip(segments, ends):
         if searching:
             with Segment(entry.path) as segment:
                 segment.limit_to(entry.header.capacity)
-                read_segment(segment, entry.header, end, take)
+                read_segment(segment, entry.header, end, lambda record: take(entry.header.base, record))
+    for record in newest:
+        take(0, record)
     return found
 
 
-def offset_for_time(entries, moment):
+def offset_in_journal(newest: Sequence[Record], moment: int, end: int) -> int:
+    """The offset for a time that no record of the files, which end at `end`, has reached."""
+    for record in newest:
+        if record.relative >= end and record.millis >= moment:
+            return past_wrong_stamps([], record.relative, record.millis, moment, newest)
+    return max(end, newest[-1].relative + 1) if newest else end
+
+
+def offset_for_time(entries, moment, newest=()):
     """Section 5, time: the smallest offset whose running maximum reaches it."""
     segments = [entry for entry in entries if entry.is_segment]
     index = next((i for i in reversed(range(len(segments)))
                   if segments[i].header.previous_millis < moment), None)
     if not segments:
-        return 0
+        return offset_in_journal(newest, moment, 0)
     if index is None:
         first = segments[0].header
-        return past_wrong_stamps(segments, first.base, first.previous_millis, moment)
+        return past_wrong_stamps(segments, first.base, first.previous_millis, moment, newest)
     header = segments[index].header
     end = segments[index + 1].header.previous_end if index + 1 < len(segments) else None
     hits = []
@@ -1311,10 +1329,180 @@ def offset_for_time(entries, moment):
         segment.limit_to(header.capacity)
         outcome = read_segment(segment, header, end, take)
     if hits:
-        return past_wrong_stamps(segments, *hits, moment)
+        return past_wrong_stamps(segments, *hits, moment, newest)
     if end is None:
-        return header.base + outcome.walk.expected
+        return offset_in_journal(newest, moment, header.base + outcome.walk.expected)
     return segments[index + 1].header.base
+
+
+# -------------------------------------------------------------- the journal
+
+
+class Label(NamedTuple):
+    """Section 12.1: whose an entry is."""
+
+    kind: int
+    flags: int
+    offset: int
+    tag: int
+    name: str
+
+
+def parse_labels(octets: memoryview) -> list[Label]:
+    """Section 12.1: one label or two, or none where a rule is broken."""
+    labels = []
+    while len(octets) >= LABEL_FIELDS.size and len(labels) < 2:
+        kind, flags, length, offset, tag = LABEL_FIELDS.unpack_from(octets)
+        end = LABEL_FIELDS.size + length
+        name = as_text(octets[LABEL_FIELDS.size:end])
+        if (kind not in (RECORD, CUT, LOST) or flags > CONTINUES | UNFINISHED or name is None
+                or end > len(octets) or offset > (0 if kind == CUT else ALL_ONES - 2)):
+            return []
+        labels.append(Label(kind, flags, offset, tag, name))
+        octets = octets[end:]
+    return [] if octets else labels
+
+
+def next_valid(walk: Walk) -> Optional[tuple[int, int]]:
+    """Section 12.3: position and relative offset of the next valid record behind Stop."""
+    segment, key, generation = walk.segment, walk.key, walk.generation
+    beyond = Beyond(segment, key, generation, walk.position, walk.expected)
+    for position in filter(beyond.counts, candidates(segment, walk.position + 8, segment.end, generation)):
+        relative = LE32.unpack(segment.read(position + 20, 4))[0]
+        if isinstance(examine(segment, position, key, generation, relative), Record):
+            return (position, relative) if walk.end is None or relative < walk.end else None
+    return None
+
+
+class Journal(LogReader):
+    """Section 12: the replayed journal of a data directory. `report` has the findings on its files."""
+
+    def __init__(self, root: str) -> None:
+        self.root, self.path = root, os.path.join(root, "journal")
+        entries = []
+        if os.path.lexists(self.path):
+            refuse_strangers(kind_of(self.path), self.path)
+            entries = load_log(self.path)
+        super().__init__(entries, Report(io.BytesIO()))
+        self.lists = {}             # name: (tag, offsets, {offset: (number, Record, or None if lost)})
+        self.commit = []            # (label, number, record) of the unfinished one
+        self.unknown = []           # [start, end) of the numbers of entries whose logs are unknown
+        self.floor = 0              # the highest number - needed
+        self.next = entries[0].named_base if entries else 0
+        self.settled = 0            # how many findings came before the last intact entry
+        if all(self.guarded(entry.path, lambda: self.judge(entry, True)).kind == "unused" for entry in entries):
+            return                  # empty, whatever its files are called
+        self.check()
+        ends_damaged = any(finding.kind == "damage" for finding in self.report.findings[self.settled:])
+        self.skip_to(max([self.next + ends_damaged] + [entry.named_base for entry in self.segments]))
+
+    def read_entry(self, entry: Entry, sealed_at: Optional[int], checking: bool) -> None:
+        """Reads one file, and goes on behind damage."""
+        header, start = entry.header, (FIRST, 0)
+        with Segment(entry.path) as segment:
+            if is_another(read_header(segment), header):
+                raise FileNotFoundError
+            while start:
+                outcome = read_segment(segment, header, sealed_at, lambda record: self.replay(entry, record), start)
+                report_outcome(self.report, entry.path, outcome, header, checking=False)
+                start = outcome.verdict == "damage" and next_valid(outcome.walk)
+
+    def replay(self, file: Entry, entry: Record) -> None:
+        number, labels = file.header.base + entry.relative, parse_labels(entry.headers[ENTRY_HEAD.size:])
+        needed, split = ENTRY_HEAD.unpack_from(entry.headers) if labels else (0, 0)
+        if not labels or split > len(entry.payload):
+            self.report.add("damage", file.path, f"entry {number} breaks a rule for entries", entry.position)
+            return
+        if number > self.next and len(labels) == 2:
+            self.skip_to(number - 1)
+            self.stage(labels[1], self.next, None)
+        self.skip_to(number)
+        label = labels[0]
+        record = entry._replace(relative=label.offset, headers=entry.payload[:split], payload=entry.payload[split:])
+        self.stage(label, number, record if label.kind == RECORD else None)
+        self.floor, self.settled = max(self.floor, number - needed), len(self.report.findings)
+
+    def skip_to(self, number: int) -> None:
+        """Section 12.3: nobody knows whose the entries up to there were."""
+        if number > self.next:
+            self.finish()
+            self.unknown.append((self.next, number))
+            self.next = number
+
+    def stage(self, label: Label, number: int, record: Optional[Record]) -> None:
+        """Rule 1 of section 12.2."""
+        if not label.flags & CONTINUES:
+            self.commit = []
+        self.commit.append((label, number, record))
+        self.next = number + 1
+        if not label.flags & UNFINISHED:
+            self.finish()
+
+    def finish(self) -> None:
+        """Rules 2 and 3 of section 12.2. An offset that a list's range has and its records lack is lost."""
+        for label, number, record in self.commit:
+            tag, offsets, records = self.lists.pop(label.name, (None, None, None))
+            if label.kind == CUT:
+                continue
+            unknown = min(65_536, sum(end - start for start, end in self.unknown)) if records else 0
+            if tag != label.tag or not offsets.start <= label.offset <= offsets.stop + unknown:
+                offsets, records = range(label.offset, label.offset), {}
+            records[label.offset] = number, record or records.get(label.offset, (0, None))[1]
+            self.lists[label.name] = label.tag, range(offsets.start, max(offsets.stop, label.offset + 1)), records
+        self.commit = []
+
+    def list_of(self, directory: str, entries: list[Entry]) -> dict[int, Optional[Record]]:
+        """Rules 4 and 5 of section 12.2: a log's records by offset, in order; their base is 0."""
+        name = os.path.relpath(os.path.realpath(directory), os.path.realpath(os.path.join(self.root, "logs")))
+        tag, _, records = self.lists.get(name, (0, None, {}))
+        own = next((LE64.unpack_from(entry.header.log_id)[0] for entry in entries if entry.is_segment), tag)
+        trash = os.path.join(self.root, "trash", f"{tag ^ zlib.crc32(os.fsencode(name)):016x}")
+        if own != tag or os.path.lexists(trash) or os.path.lexists(trash + ".moving"):
+            return {}
+        first = min((offset for offset in records if records[offset][0] >= self.floor), default=ALL_ONES)
+        return {offset: records[offset][1] for offset in sorted(records) if offset >= first}
+
+    def report_unknown(self, report: Report) -> None:
+        """Section 12.3: what concerns every log of the directory."""
+        for start, end in self.unknown:
+            declared = any(entry.header.previous_end <= start and end <= entry.header.base for entry in self.segments)
+            if end > self.floor and not declared:
+                report.add("damage", self.path, f"entry {start} is damaged, and any log may have lost records")
+
+
+def read_journal(root: str) -> Journal:
+    """Read it before a log's files: a running node gives up only entries that those have by then."""
+    journal = Journal(root)
+    for finding in journal.report.findings:
+        if finding.kind in ("refused", "unreadable"):
+            raise Refused(finding.path, finding.text)
+    return read_journal(root) if journal.report.has("gone") else journal
+
+
+def journal_around(directory: str) -> Optional[Journal]:
+    """The journal of the data directory that a log's directory lies in."""
+    root, name = os.path.split(os.path.realpath(directory))
+    while name and not (name == "logs" and os.path.lexists(os.path.join(root, "journal")) and is_data_directory(root)):
+        root, name = os.path.split(root)
+    if name:
+        refuse_newer(root)
+    return read_journal(root) if name else None
+
+
+def continue_log(reader: LogReader, directory: str, listed: dict[int, Optional[Record]]) -> None:
+    """Section 12.2: what only the journal has, if the reader has come to the end of the log's files."""
+    report, end = reader.report, reader.reached
+    if any(kind in ("damage", "refused", "unreadable", "changed") or (kind == "gone" and path == reader.entries[-1].path)
+           for kind, path, _, _ in report.findings[reader.earlier:]):
+        return
+    while listed.get(end):
+        if reader.take:
+            reader.take(0, listed[end])
+        end += 1
+    if end > reader.reached:
+        report.add("journal", directory, f"{counted(end - reader.reached, 'record')} [{reader.reached}, {end}) only in the journal")
+    if max(listed, default=-1) >= end:
+        report.add("damage", directory, f"the record at offset {end} is lost: neither the files nor the journal have it")
 
 
 # ------------------------------------------------------------------- LAYOUT
@@ -1328,7 +1516,7 @@ class Layout(NamedTuple):
 
 
 LAYOUT_LINES = (
-    re.compile(rb"plimsoll layout 1"),
+    re.compile(rb"plimsoll layout ([12])"),
     re.compile(rb"main (0|[1-9][0-9]*)"),
     re.compile(rb"small (0|[1-9][0-9]*)"),
     re.compile(rb"tiny (0|[1-9][0-9]*)"),
@@ -1343,7 +1531,7 @@ def parse_layout(content):
     if not any(content):
         return Layout("unfinished", "it was being made; a start makes it again")
     first = re.match(rb"plimsoll layout ([1-9][0-9]{0,19})\n", content)
-    if first and 1 < int(first[1]) <= ALL_ONES and checksum_line_fits(content):
+    if first and 2 < int(first[1]) <= ALL_ONES and checksum_line_fits(content):
         return Layout("newer", f"layout version {first[1].decode()} is newer")
     lines = content.split(b"\n")
     for number, form in enumerate(LAYOUT_LINES, 1):
@@ -1363,7 +1551,7 @@ def layout_sizes(lines):
         return Layout("damage", "line 2: sizes that are no capacities")
     if not tiny <= small <= main:
         return Layout("damage", "line 2: sizes out of order")
-    return Layout("ok", f"layout version 1, main {main}, small {small}, tiny {tiny}")
+    return Layout("ok", f"layout version {lines[0][-1:].decode()}, main {main}, small {small}, tiny {tiny}")
 
 
 def checksum_line_fits(content):
@@ -1391,7 +1579,7 @@ def report_layout(report, path):
 
 LOG_PART = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]*", re.ASCII)
 KNOWN_NAMES = {"LOCK": "file", "LAYOUT": "file", "logs": "directory", "spares": "directory",
-               "trash": "directory", "quarantine": "directory"}
+               "trash": "directory", "quarantine": "directory", "journal": "directory"}
 
 
 def is_log_name(name):
@@ -1453,22 +1641,36 @@ def check_top_level(root, report):
 
 
 def check_data_directory(root, report):
-    """Section 2: LAYOUT, the names, every log and every spare."""
+    """Section 2: LAYOUT, the names, the journal, every log and every spare."""
     check_top_level(root, report)
     if not report_layout(report, os.path.join(root, "LAYOUT")):
         return
-    for name, parent in (("logs", check_logs), ("spares", check_spares)):
+    journal = check_journal(root, report)
+    for name, parent in (("logs", lambda path, report: check_logs(path, report, journal)), ("spares", check_spares)):
         path = os.path.join(root, name)
         if os.path.lexists(path) and kind_of(path) == "directory":
             parent(path, report)
 
 
-def check_logs(path, report):
+def check_journal(root: str, report: Report) -> Optional[Journal]:
+    """The findings on its files; `clean` and `sealed` are said only of logs."""
+    try:
+        journal = read_journal(root)
+    except Refused as refusal:
+        report.add("refused", refusal.path, refusal.why)
+        return None
+    for kind, path, position, text in journal.report.findings:
+        report.add("journal" if kind in ("clean", "sealed") else kind, path, text, position)
+    journal.report_unknown(report)
+    return journal
+
+
+def check_logs(path, report, journal):
     for _, directory in find_logs(path, report):
-        check_log(directory, report)
+        check_log(directory, report, journal)
 
 
-def check_log(directory, report):
+def check_log(directory, report, journal):
     try:
         entries = load_log(directory)
     except Refused as refusal:
@@ -1477,9 +1679,12 @@ def check_log(directory, report):
     except OSError as error:
         report.add("unreadable", error.filename or directory, describe_error(error))
         return
-    if not entries:
+    listed = journal.list_of(directory, entries) if journal else {}
+    if not entries and not listed:
         report.add("clean", directory, "a log without records, or only on the way to another")
-    LogReader(entries, report).check()
+    reader = LogReader(entries, report)
+    reader.check()
+    continue_log(reader, directory, listed)
 
 
 def check_spares(directory, report):
@@ -1588,11 +1793,15 @@ def log_target(path, kind, log_name):
         raise UsageError(f"{printable(log_name)} is no name of a log")
     if kind != "directory":
         raise UsageError("--log goes with a data directory")
-    layout = os.path.join(path, "LAYOUT")
+    refuse_newer(path)
+    return Target("log", log_directory(path, log_name))
+
+
+def refuse_newer(root: str) -> None:
+    layout = os.path.join(root, "LAYOUT")
     answer = read_layout(layout)
     if answer.verdict == "newer":
         raise Refused(layout, answer.text)
-    return Target("log", log_directory(path, log_name))
 
 
 def command_check(options, out, _):
@@ -1603,7 +1812,10 @@ def command_check(options, out, _):
     elif target.kind == "segment":
         check_single(report, target.path)
     elif target.kind == "log":
-        check_log(target.path, report)
+        journal = journal_around(target.path)
+        check_log(target.path, report, journal)
+        if journal:
+            journal.report_unknown(report)
     else:
         check_data_directory(target.path, report)
     return report.exit_code
@@ -1621,8 +1833,14 @@ def command_records(options, out, err):
         take = since(write, options.since, single_entry(target.path, options.since))
         check_single(report, target.path, take)
     else:
+        journal = journal_around(target.path)
         entries = load_log(target.path)
-        LogReader(entries, report, since(write, options.since, entries)).read()
+        listed = journal.list_of(target.path, entries) if journal else {}
+        reader = LogReader(entries, report, since(write, options.since, entries, list(filter(None, listed.values()))))
+        reader.read()
+        continue_log(reader, target.path, listed)
+        if journal:
+            journal.report_unknown(report)
     return report.exit_code
 
 
@@ -1635,11 +1853,11 @@ def single_entry(path, moment):
     return [entry._replace(named_base=header.base)] if isinstance(header, Header) else []
 
 
-def since(write, moment, entries):
+def since(write, moment, entries, newest=()):
     """Leave out what comes before the offset for that time."""
     if moment is None:
         return write
-    first = offset_for_time(entries, moment)
+    first = offset_for_time(entries, moment, newest)
 
     def write_later(base, record):
         if base + record.relative >= first:
@@ -2068,7 +2286,7 @@ def command_selftest(options, out, _):
 
 
 def build_parser():
-    parser = argparse.ArgumentParser(prog="reader.py", description="Reads logs, layout version 1.")
+    parser = argparse.ArgumentParser(prog="reader.py", description="Reads logs, layout versions 1 and 2.")
     commands = parser.add_subparsers(dest="command", required=True)
     for name, function, text in (
             ("records", command_records, "list the records in order"),

@@ -4,11 +4,12 @@
 #
 #   - the golden files with what the engine's own parser finds in them (the .txt beside them),
 #   - logs that the command appended with what the command reads back,
+#   - the records that a killed broker left in its journal, as both read them,
 #   - the verdicts of both on a data directory that is good, and on one with a flipped byte.
 #
 #   .ci/checks/check-reader.sh PROGRAM
 #
-# Needs 60 MB in TMPDIR.
+# Needs curl, and 60 MB in TMPDIR.
 source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM}")
 cd "$ROOT"
@@ -130,6 +131,30 @@ def golden(directory):
     print(f"{len(jobs)} golden files, {total} records: as in the texts")
 
 
+def golden_journal(data):
+    """The reader's records and damage of each log, written as in the text."""
+    text = ""
+    for name in sorted(os.listdir(data + "/logs")):
+        reader = [sys.executable, "-B", "tools/reader.py", "records", "--json"]
+        done = subprocess.run(reader + [f"{data}/logs/{name}"], capture_output=True, text=True)
+        read, lost = list(map(json.loads, done.stdout.splitlines())), re.findall(r"offset (\d+) is lost", done.stderr)
+        assert done.returncode == len(lost), f"{name}: exit code {done.returncode}: {done.stderr}"
+        text += name + "\n"
+        for row in read:
+            size = sum(3 + len(key) + len(value) for key, value in row["headers"].items())
+            text += f'  offset {row["offset"]}, {size} bytes of headers: "{row["payload"]}"\n'
+        text += "".join(f"  damage at offset {offset}\n" for offset in lost)
+        for since in [row["time"] + step for row in read for step in (0, 1)]:
+            later = subprocess.run(reader + [data, "--log", name, "--since", str(since)], capture_output=True).stdout
+            assert list(map(json.loads, later.splitlines())) == [row for row in read if row["time"] >= since], (name, since)
+    print(text, end="")
+
+
+def alike(command, read):
+    command = [{**row, "time": millis(row["time"])} for row in rows(command)]
+    assert command == rows(read) != [], f"plimsoll {command}, reader {rows(read)}"
+
+
 def damage(verify, check):
     """The one file and position that both call damaged."""
     report = rows(verify)[-1]
@@ -147,6 +172,7 @@ tool() { python3 -B "$SCRATCH/tool.py" "$@"; }
 
 reader selftest "$GOLDEN"
 tool golden "$GOLDEN"
+tool golden_journal "$GOLDEN/journal" | diff "$GOLDEN/journal.txt" -
 
 # A recovery's mark is not a reader's business.
 cp "$GOLDEN/worked.seg" "$SCRATCH/marked.seg"
@@ -200,6 +226,32 @@ for kind in cut reset; do
     reader records "$data" --log a --payloads 2>/dev/null | cmp "$SCRATCH/kept" -
     "$PLIMSOLL" read "$data" a | cmp "$SCRATCH/kept" -
 done
+
+expect 1 reader check "$GOLDEN/journal" >"$SCRATCH/check"
+[[ $(grep -c '^damage: ' "$SCRATCH/check") == 2 ]] || fail "expected a damaged entry and its lost record: $(<"$SCRATCH/check")"
+
+# A killed broker leaves its newest records in the journal, unless they were written out just before.
+for round in 1 2 3 4 5; do
+    data=$SCRATCH/broker-$round
+    serve "$PLIMSOLL" --data "$data"
+    curl --fail --no-progress-meter --parallel -X PUT "$url/api/v1/queue/q[1-16]" >/dev/null
+    # The part behind # is not sent: it repeats each URL.
+    curl --fail --no-progress-meter --parallel -H 'Content-Type: text/plain' -d hello \
+        "$url/api/v1/queue/q[1-16]/messages#[1-10]" >/dev/null
+    stop KILL 2>/dev/null || true
+    reader check "$data" >"$SCRATCH/check" || fail "reader.py check: $(<"$SCRATCH/check")"
+    mapfile -t logs < <(sed -n "s|^journal: $data/logs/\(.*\): .* only in the journal$|\1|p" "$SCRATCH/check")
+    ((${#logs[@]} < 4)) || break
+done
+((${#logs[@]} >= 4)) || fail "too few logs have records in the journal: $(<"$SCRATCH/check")"
+! grep '^foreign: ' "$SCRATCH/check" || fail "reader.py check does not know all of the directory"
+for log in "${logs[@]:0:2}" "${logs[@]: -2}"; do
+    # The reader comes first, because the command recovers the log: its files then have the records.
+    reader records "$data" --log "$log" --json >"$SCRATCH/read.json" 2>/dev/null
+    "$PLIMSOLL" read "$data" "$log" --json --unconfirmed >"$SCRATCH/command.json"
+    tool alike "$SCRATCH/command.json" "$SCRATCH/read.json"
+done
+echo "4 of ${#logs[@]} logs with records in the journal: read back alike"
 
 # One flipped bit in the middle of a segment that is sealed.
 readonly VICTIM=${segments[1]}
