@@ -1,6 +1,7 @@
 //! A log store for openraft. An entry's index is its record's offset, so the store keeps no index, and opens without reading its entries.
 //!
-//! A second log holds the vote and the last purged entry. Only its last record counts.
+//! A second log holds the vote, the last committed entry and the last purged one. Only its last record counts. The committed entry
+//! changes with nearly every append, so it is stored with the next entries: an atomic commit writes both logs with one sync.
 //!
 //! openraft cannot purge while an append waits, and stops if one fails. So a full disk must refuse a command before it becomes an
 //! entry: see [`Store::admit`]. Appends are never refused, and may use the engine's reserved files. If those run out too, the node stops.
@@ -11,7 +12,7 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, Entry, LogId, RaftLogReader, StorageError, StorageIOError, Vote};
 use plimsoll::error::ReadError;
 use plimsoll::permit::Decision;
-use plimsoll::{Log, LogOptions, NewRecord, Node, Offset, WriteClass};
+use plimsoll::{AtomicCommit, Log, LogOptions, NewRecord, Node, Offset, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;
 use std::ops::{Bound, RangeBounds};
@@ -25,12 +26,16 @@ type Stored<T> = Result<T, StorageError<u64>>;
 /// The records of one append must fit into 2 MiB, but for the last.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// Larger batches go straight to the entries' own files, and are written only once.
+const ATOMIC_BYTES: usize = 16 << 10;
+
 /// Enough for a dozen votes and purges.
-const STATE_ROOM: u64 = 2 << 10;
+const STATE_ROOM: u64 = 3 << 10;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct State {
     vote: Option<Vote<u64>>,
+    committed: Option<LogId<u64>>,
     purged: Option<LogId<u64>>,
 }
 
@@ -123,9 +128,23 @@ impl Store {
             let records = Vec::from_iter(encoded.iter().map(|entry| NewRecord::new(entry)));
             let largest = encoded.iter().map(Vec::len).max().unwrap_or(1);
             for batch in records.chunks(BATCH_BYTES.div_ceil(largest)) {
-                self.entries.publish(WriteClass::Coordination, batch)?;
+                if batch.len() * largest <= ATOMIC_BYTES {
+                    self.write_with_state(batch)?;
+                } else {
+                    self.entries.publish(WriteClass::Coordination, batch)?;
+                }
             }
         }
+        Ok(())
+    }
+
+    fn write_with_state(&self, entries: &[NewRecord<'_>]) -> Fallible<()> {
+        let state = serde_json::to_vec(&self.state())?;
+        let saved = AtomicCommit::new()
+            .append(&self.states, &[NewRecord::new(&state)])
+            .append(&self.entries, entries)
+            .publish(WriteClass::Coordination)?;
+        self.states.truncate_before(saved[0].first)?;
         Ok(())
     }
 
@@ -180,6 +199,16 @@ impl RaftLogStorage<Config> for Store {
 
     async fn read_vote(&mut self) -> Stored<Option<Vote<u64>>> {
         Ok(self.state().vote)
+    }
+
+    /// After a crash this may be older, and openraft then applies the rest when it learns again that it is committed.
+    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Stored<()> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).committed = committed;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Stored<Option<LogId<u64>>> {
+        Ok(self.state().committed)
     }
 
     /// Entries must be readable when this returns, and only durable records are. So it waits for the sync.

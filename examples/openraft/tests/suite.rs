@@ -6,13 +6,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::storage::{RaftLogStorage, RaftStateMachine, Snapshot};
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{
     BasicNode, Entry, EntryPayload, LogId, Raft, RaftSnapshotBuilder, SnapshotMeta, StorageError,
     StoredMembership,
 };
-use plimsoll::fs::sim::SimFileSystem;
+use plimsoll::fs::sim::{NothingPersisted, SimFileSystem};
 use plimsoll::permit::Decision;
 use plimsoll::{Node, NodeOptions};
 use plimsoll_openraft::{Config, Store};
@@ -153,6 +153,24 @@ async fn purge(raft: &Raft<Config>) {
 }
 
 #[test]
+fn the_committed_entry_survives_a_power_cut_with_the_next_one() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    runtime.block_on(async {
+        let disk = SimFileSystem::new(1);
+        let (_node, _, raft) = start(&disk).await;
+        raft.initialize(BTreeSet::from([1])).await.unwrap();
+        raft.wait(None).current_leader(1, "elected").await.unwrap();
+        let first = raft.client_write("first".to_owned()).await.unwrap().log_id;
+        let second = raft.client_write("second".to_owned()).await.unwrap().log_id;
+        disk.power_cut(&mut NothingPersisted);
+        let node = Node::builder("/data").file_system(Arc::new(disk.process())).open().unwrap();
+        let mut store = Store::open(&node, "raft").unwrap();
+        assert_eq!(store.read_committed().await.unwrap(), Some(first));
+        assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(second));
+    });
+}
+
+#[test]
 fn a_node_on_a_full_disk_purges_and_goes_on() {
     let work = async {
         let disk = SimFileSystem::new(1);
@@ -181,7 +199,7 @@ fn a_node_on_a_full_disk_purges_and_goes_on() {
         while let Ok(written) = raft.client_write(command()).await {
             last = written.log_id;
         }
-        openraft::storage::RaftLogStorage::purge(&mut store.clone(), last).await.unwrap();
+        store.clone().purge(last).await.unwrap();
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let done =
