@@ -3,10 +3,10 @@
 //! It gets a job as its argument, prepares, and says so on standard output; then each line that it reads is a turn to take, and
 //! each turn's result is a line that it writes. The end of its input is its own.
 
-use crate::process;
 use crate::stats::percentile;
 use crate::systems::{self, Shape, Store, System};
-use crate::workload::{Kind, Scale, WORKLOADS, noise};
+use crate::workload::{Kind, PARTITION_PAYLOAD, PARTITIONS, Scale, WORKLOADS, noise};
+use crate::{partitions, process};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::hint::black_box;
@@ -93,6 +93,7 @@ pub(crate) fn main(job: &str) {
     match job.phase {
         Phase::Turns => turns(&job, &system, kind),
         Phase::Point(point) => growth(&job, &system, point),
+        Phase::Fill if kind == Kind::NewLogs => new_logs(&job, &system),
         Phase::Fill => fill(&job, &system, kind),
         Phase::Open => open(&job, &system, kind),
         Phase::Hold(logs) => hold(&job, &system, logs),
@@ -106,6 +107,7 @@ fn shape(kind: Kind, scale: &Scale) -> Shape {
     let logs = if let Kind::Logs { logs } = kind { logs } else { 1 };
     let keeps = matches!(kind, Kind::Scan | Kind::Reopen { .. } | Kind::Idle);
     let prepared = if keeps { 0 } else { logs };
+    let logs = if let Kind::Partitions { .. } = kind { PARTITIONS } else { logs };
     Shape { kind, logs, bytes: scale.long, keeps, prepared }
 }
 
@@ -131,6 +133,9 @@ fn turns(job: &Job, system: &System, kind: Kind) {
             // Once without counting: from here on nobody's pages are colder.
             scan(store, &job.dir, 0);
         }
+        Kind::Partitions { .. } => {
+            partitions::turn(store, &job.dir, PARTITIONS, false, Duration::from_secs(1));
+        }
         _ => warm(store, kind, &job.scale),
     }
     process::sync_file_system(&job.dir);
@@ -145,12 +150,18 @@ fn turns(job: &Job, system: &System, kind: Kind) {
                 let ms = if slow { job.scale.slow_turn_ms } else { job.scale.turn_ms };
                 let payload = noise(kind.payload());
                 let append = |writer: usize| store.append_as(writer, &payload);
-                together(writers, Duration::from_millis(ms), append)
+                together(writers, Duration::from_millis(ms), drop, append)
             }
             Kind::Logs { logs } => many_logs(store, logs, &job.scale),
+            Kind::Partitions { is_paced } => {
+                let length = Duration::from_millis(job.scale.long_turn_ms);
+                partitions::turn(store, &job.dir, PARTITIONS, is_paced, length)
+            }
             Kind::Batches => batches(store, long),
             Kind::Scan => scan(store, &job.dir, round),
-            Kind::Reopen { .. } | Kind::Idle | Kind::Growth => unreachable!("other phases"),
+            Kind::Reopen { .. } | Kind::NewLogs | Kind::Idle | Kind::Growth => {
+                unreachable!("other phases")
+            }
         };
         if system.syncs_in_ring() {
             // The shim's count is 0, which would read as "never".
@@ -178,12 +189,12 @@ fn warm(store: &dyn Store, kind: Kind, scale: &Scale) {
         }
         Kind::Writers { writers, .. } => {
             let payload = noise(kind.payload());
-            together(writers, short, |writer| store.append_as(writer, &payload));
+            together(writers, short, drop, |writer| store.append_as(writer, &payload));
         }
         Kind::Logs { logs } => {
             let payload = noise(kind.payload());
             if store.swarm(logs, &payload, Instant::now() + short).is_none() {
-                together(logs, short, |log| store.append(log, &payload));
+                together(logs, short, drop, |log| store.append(log, &payload));
             }
         }
         _ => {}
@@ -223,18 +234,24 @@ fn single(store: &dyn Store, payload: &[u8], length: Duration) -> Turn {
     tally(latencies, begun.elapsed().as_secs_f64(), syncs)
 }
 
-/// As many threads, each of which appends again and again until the time is over.
-fn together(writers: usize, length: Duration, append: impl Fn(usize) + Sync) -> Turn {
+/// As many threads, each of which appends again and again until the time is over. `pause` comes before each append.
+pub(crate) fn together(
+    writers: usize,
+    length: Duration,
+    pause: impl Fn(usize) + Sync,
+    append: impl Fn(usize) + Sync,
+) -> Turn {
     let start = Barrier::new(writers + 1);
     let syncs = process::syncs();
     let (latencies, seconds) = std::thread::scope(|scope| {
-        let append = &append;
+        let (pause, append) = (&pause, &append);
         let start = &start;
         let work = move |writer: usize| {
             let mut latencies = Vec::with_capacity(1 << 14);
             start.wait();
             let begun = Instant::now();
             while begun.elapsed() < length {
+                pause(writer);
                 let one = Instant::now();
                 append(writer);
                 latencies.push(nanos(one));
@@ -260,7 +277,7 @@ fn many_logs(store: &dyn Store, logs: usize, scale: &Scale) -> Turn {
         let value = rate(done, begun.elapsed().as_secs_f64());
         return Turn { value, done, ..Turn::default() };
     }
-    together(logs, length, |log| store.append(log, &payload))
+    together(logs, length, drop, |log| store.append(log, &payload))
 }
 
 fn batches(store: &dyn Store, long: u64) -> Turn {
@@ -347,6 +364,24 @@ fn fill(job: &Job, system: &System, kind: Kind) {
     while told() {}
 }
 
+fn new_logs(job: &Job, system: &System) {
+    let (logs, payload) = (job.scale.new_logs, noise(PARTITION_PAYLOAD));
+    let shape = Shape { logs, prepared: 0, ..shape(Kind::NewLogs, &job.scale) };
+    let store = (system.open)(&job.dir, &shape);
+    partitions::come_to_rest();
+    process::sync_file_system(&job.dir);
+    let (begun, requests) = (Instant::now(), process::device_requests(&job.dir));
+    systems::in_parallel(logs, |log| store.append_to_new(log, &payload));
+    let (value, requests) =
+        (begun.elapsed().as_secs_f64(), process::device_requests(&job.dir) - requests);
+    say(&Turn {
+        value,
+        done: logs as u64,
+        note: Some(format!("{requests} requests")),
+        ..Turn::default()
+    });
+}
+
 fn open(job: &Job, system: &System, kind: Kind) {
     let shape = reopen_shape(kind, &job.scale);
     let begun = Instant::now();
@@ -362,18 +397,7 @@ fn hold(job: &Job, system: &System, logs: usize) {
     let store = (system.open)(&job.dir, &shape);
     let payload = noise(Kind::Idle.payload());
     systems::in_parallel(logs, |log| store.append(log, &payload));
-    // Until nobody has anything to do any more: nothing was written for a second and a half, longer than
-    // anybody waits before it tidies up.
-    let (begun, mut since, mut written) = (Instant::now(), Instant::now(), process::written());
-    while since.elapsed() < Duration::from_millis(1500)
-        && begun.elapsed() < Duration::from_secs(300)
-    {
-        std::thread::sleep(Duration::from_millis(100));
-        let now = process::written();
-        if now != written {
-            (since, written) = (Instant::now(), now);
-        }
-    }
+    partitions::come_to_rest();
     let value = process::memory() as f64 / 1024.0;
     say(&Turn { value, done: logs as u64, ..Turn::default() });
 }

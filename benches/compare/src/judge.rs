@@ -112,7 +112,7 @@ pub(crate) fn reference(kind: Kind) -> (Against, &'static str) {
         ),
         Kind::Scan => (Against::Beside, "pread + crc32 of its own files"),
         Kind::Reopen { .. } => (Against::Best(&[ENGINE]), ENGINE),
-        Kind::Idle => (Against::Best(&[ENGINE]), ENGINE),
+        Kind::Idle | Kind::Partitions { .. } | Kind::NewLogs => (Against::Best(&[ENGINE]), ENGINE),
         Kind::Growth => (Against::FirstPoint, "the first point"),
     }
 }

@@ -6,6 +6,7 @@ mod child;
 mod files;
 mod judge;
 mod machine;
+mod partitions;
 mod plot;
 mod process;
 mod prove;
@@ -53,6 +54,9 @@ struct Options {
     /// Where results.csv, results.json and results.svg go. [default: compare-results beside the program]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Another build of this program, whose engine takes part as `plimsoll-other`.
+    #[arg(long, value_name = "PROGRAM")]
+    other: Option<PathBuf>,
     /// Shows with strace how often each system syncs, instead of measuring.
     #[arg(long)]
     prove: bool,
@@ -104,7 +108,8 @@ fn main() -> ExitCode {
 /// False where a proof or a system failed. A target that is missed is a result.
 fn measure(options: &Options) -> Result<bool, String> {
     let workloads = chosen(&options.only)?;
-    let systems = chosen_systems(&options.systems)?;
+    let mut systems = chosen_systems(&options.systems)?;
+    systems.retain(|system| system.name != systems::OTHER || options.other.is_some());
     if options.list {
         workloads.iter().for_each(|of| println!("{:18} {}", of.id, of.says));
         println!();
@@ -128,6 +133,7 @@ fn measure(options: &Options) -> Result<bool, String> {
     };
     let setting = Setting {
         shim: shim::path()?,
+        other: options.other.clone(),
         scale,
         rounds: options.rounds.unwrap_or(if options.quick { 3 } else { 9 }).max(1),
         dir,

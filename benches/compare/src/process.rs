@@ -25,6 +25,14 @@ pub(crate) fn written() -> u64 {
     line.parse().unwrap()
 }
 
+/// The reads and writes that the device of this directory has completed; 0 if it is no block device.
+pub(crate) fn device_requests(dir: &Path) -> u64 {
+    let device = std::os::unix::fs::MetadataExt::dev(&std::fs::metadata(dir).unwrap());
+    let path = format!("/sys/dev/block/{}:{}/stat", libc::major(device), libc::minor(device));
+    let stat = std::fs::read_to_string(path).unwrap_or_default();
+    stat.split_whitespace().step_by(4).take(2).map(|count| count.parse::<u64>().unwrap()).sum()
+}
+
 /// As many descriptors as are allowed.
 pub(crate) fn raise_descriptors() {
     // SAFETY: both calls take a pointer to a local.

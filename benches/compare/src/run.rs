@@ -3,7 +3,7 @@
 use crate::child::{Job, MARK, Phase, Turn};
 use crate::quiet;
 use crate::results::{Part, Series};
-use crate::systems::{Role, System};
+use crate::systems::{OTHER, Role, System};
 use crate::workload::{Kind, Scale, Workload};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 pub(crate) struct Setting {
     pub(crate) dir: PathBuf,
     pub(crate) shim: PathBuf,
+    /// The program for [`OTHER`].
+    pub(crate) other: Option<PathBuf>,
     pub(crate) scale: Scale,
     pub(crate) rounds: usize,
 }
@@ -72,7 +74,8 @@ struct Player {
 
 /// The command of a child; what it says on standard error goes into its directory.
 pub(crate) fn command(setting: &Setting, job: &Job, slow_micros: u64) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let other = setting.other.clone().filter(|_| job.system == OTHER);
+    let mut command = Command::new(other.unwrap_or_else(|| std::env::current_exe().unwrap()));
     let errors = std::fs::File::create(job.dir.with_extension("err")).unwrap();
     command
         .arg("child")
@@ -191,6 +194,10 @@ pub(crate) fn part(setting: &Setting, of: &Workload, systems: &[System]) -> Part
     };
     let mut taking_part = Vec::new();
     for system in systems {
+        let is_raft_engine_or_ours = system.role == Role::Engine || system.name == "raft-engine";
+        if matches!(of.kind, Kind::Partitions { .. } | Kind::NewLogs) && !is_raft_engine_or_ours {
+            continue;
+        }
         match (system.leaves_out)(of.kind) {
             // Floors are many, and it is plain why.
             Some(_) if system.role == Role::Floor => {}
@@ -199,7 +206,7 @@ pub(crate) fn part(setting: &Setting, of: &Workload, systems: &[System]) -> Part
         }
     }
     match of.kind {
-        Kind::Reopen { .. } => reopen(setting, of, &taking_part, &mut part),
+        Kind::Reopen { .. } | Kind::NewLogs => reopen(setting, of, &taking_part, &mut part),
         Kind::Idle => idle(setting, of, &taking_part, &mut part),
         _ => turns(setting, of, &taking_part, &mut part),
     }
@@ -289,6 +296,9 @@ fn reopened(setting: &Setting, of: &Workload, system: &System) -> Result<Turn, S
     // SIGKILL: nothing is put in order.
     filler.child.kill().map_err(|error| error.to_string())?;
     filler.child.wait().map_err(|error| error.to_string())?;
+    if of.kind == Kind::NewLogs {
+        return Ok(filled);
+    }
     let open = Job { phase: Phase::Open, ..fill };
     let (_, mut turn) = Player::start(setting, &open, 0)?;
     let mut notes = Vec::new();

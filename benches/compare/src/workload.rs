@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) const PARTITIONS: usize = 500;
+pub(crate) const PARTITION_PAYLOAD: usize = 200;
+
 /// What a workload does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -15,6 +18,10 @@ pub(crate) enum Kind {
     Scan,
     /// As many logs, one writer each.
     Logs { logs: usize },
+    /// [`PARTITIONS`] logs with small records and one writer each.
+    Partitions { is_paced: bool },
+    /// Makes many logs, each with one small record.
+    NewLogs,
     /// The start after a kill: one long log, or many short ones.
     Reopen { many: bool },
     /// Memory of open logs that nobody uses.
@@ -40,14 +47,19 @@ impl Kind {
                 "appends/s"
             }
             Self::Batches | Self::Scan => "MB/s",
-            Self::Reopen { .. } => "s",
+            Self::Partitions { is_paced: false } => "appends/s",
+            Self::Partitions { is_paced: true } => "requests/1000",
+            Self::Reopen { .. } | Self::NewLogs => "s",
             Self::Idle => "KiB/log",
         }
     }
 
     /// Whether a larger number is the better one.
     pub(crate) fn more_is_better(self) -> bool {
-        !matches!(self, Self::Reopen { .. } | Self::Idle)
+        !matches!(
+            self,
+            Self::Reopen { .. } | Self::Idle | Self::NewLogs | Self::Partitions { is_paced: true }
+        )
     }
 
     /// Microseconds that each sync takes longer.
@@ -58,7 +70,7 @@ impl Kind {
     /// Rounds, where a round is a life of its own and takes seconds.
     pub(crate) fn rounds(self, asked: usize) -> usize {
         match self {
-            Self::Reopen { .. } => asked.min(3),
+            Self::Reopen { .. } | Self::NewLogs | Self::Partitions { .. } => asked.min(3),
             Self::Idle => 1,
             _ => asked,
         }
@@ -110,6 +122,17 @@ pub(crate) const WORKLOADS: &[Workload] = &[
     workload("batches-1g", Kind::Batches, "1 KiB records in batches of 1 MiB, each batch durable"),
     workload("scan-1g", Kind::Scan, "reads all 1 KiB records of a log, with checksums"),
     workload("logs-64", Kind::Logs { logs: 64 }, "64 logs, one writer each, 1 KiB, each durable"),
+    workload(
+        "logs-500",
+        Kind::Partitions { is_paced: false },
+        "500 logs, one writer each, 200 B, each durable",
+    ),
+    workload(
+        "paced-500",
+        Kind::Partitions { is_paced: true },
+        "the same at 5,000 records a second: requests to the device for 1,000 records",
+    ),
+    workload("new-10k", Kind::NewLogs, "16 threads make 10,000 logs, each with one durable record"),
     workload("reopen-1g", Kind::Reopen { many: false }, "opens one long log after a kill"),
     workload(
         "reopen-1000",
@@ -127,6 +150,10 @@ pub(crate) struct Scale {
     pub(crate) turn_ms: u64,
     /// The same with slow syncs.
     pub(crate) slow_turn_ms: u64,
+    /// The same with hundreds of logs: long enough for writes that a system puts off.
+    pub(crate) long_turn_ms: u64,
+    /// Logs of `new-10k`.
+    pub(crate) new_logs: usize,
     /// Bytes of `batches-1g`, `scan-1g` and `reopen-1g`.
     pub(crate) long: u64,
     /// Logs of `reopen-1000`.
@@ -147,6 +174,8 @@ impl Scale {
         Self {
             turn_ms: 300,
             slow_turn_ms: 500,
+            long_turn_ms: 10_000,
+            new_logs: 10_000,
             long: 1 << 30,
             reopen_logs: 1000,
             idle_logs: 10_000,
@@ -158,8 +187,8 @@ impl Scale {
 
     /// For a model of a volume, which has only 16 GiB and writes slowly: full turns, and the small sizes.
     pub(crate) fn of_volume() -> Self {
-        let Self { turn_ms, slow_turn_ms, .. } = Self::full(0);
-        Self { turn_ms, slow_turn_ms, ..Self::quick() }
+        let Self { turn_ms, slow_turn_ms, long_turn_ms, new_logs, .. } = Self::full(0);
+        Self { turn_ms, slow_turn_ms, long_turn_ms, new_logs, ..Self::quick() }
     }
 
     /// For a first look.
@@ -167,6 +196,8 @@ impl Scale {
         Self {
             turn_ms: 100,
             slow_turn_ms: 150,
+            long_turn_ms: 2_000,
+            new_logs: 500,
             long: 128 << 20,
             reopen_logs: 100,
             idle_logs: 500,
@@ -257,6 +288,9 @@ pub(crate) const TARGETS: &[&[Target]] = &[
             Against::Best(&["okaywal", "raft-engine-64"]),
             Bound::AtLeast(2.0),
         ),
+        target("logs-500", Measure::Value, Against::BestPeer, Bound::AtLeast(2.0)),
+        target("paced-500", Measure::Value, Against::BestPeer, Bound::AtMost(1.0)),
+        target("new-10k", Measure::Value, Against::BestPeer, Bound::AtMost(2.0)),
         target("reopen-1g", Measure::Value, Against::BestPeer, Bound::AtLeast(5.0)),
         target("reopen-1000", Measure::Value, Against::BestPeer, Bound::AtLeast(5.0)),
         target("idle-10k", Measure::Value, Against::Itself, Bound::AtMost(4.0)),

@@ -53,7 +53,7 @@ fn leaves_out(kind: Kind) -> Option<&'static str> {
     match kind {
         Kind::Single { .. } | Kind::Writers { .. } | Kind::Logs { .. } | Kind::Batches => None,
         Kind::Scan => Some("measured beside each system, on its own files"),
-        Kind::Reopen { .. } | Kind::Idle | Kind::Growth => Some("has no such thing"),
+        _ => Some("has no such thing"),
     }
 }
 

@@ -46,6 +46,9 @@ pub(crate) struct Scanned {
 /// Bytes of the files of each of many logs, of all systems that have a size of files. Full ones would be prepared for minutes.
 pub(crate) const FILE_OF_MANY: u32 = 8 << 20;
 
+/// The engine of another build of this program.
+pub(crate) const OTHER: &str = "plimsoll-other";
+
 /// An open system with its logs. What cannot go on panics: the child ends, and the parent says so.
 pub(crate) trait Store: Send + Sync {
     /// A record, durable when this returns.
@@ -54,6 +57,11 @@ pub(crate) trait Store: Send + Sync {
     /// As one of several writers of the first log.
     fn append_as(&self, _writer: usize, payload: &[u8]) {
         self.append(0, payload);
+    }
+
+    /// The first record of a log that is made for it.
+    fn append_to_new(&self, log: usize, payload: &[u8]) {
+        self.append(log, payload);
     }
 
     /// As many of the same record, all durable when this returns.

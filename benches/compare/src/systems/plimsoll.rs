@@ -37,7 +37,7 @@ fn with_spares(shape: &Shape) -> NodeOptions {
 }
 
 fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<Engine> {
-    if shape.kind == Kind::Idle {
+    if matches!(shape.kind, Kind::Idle | Kind::Partitions { .. }) {
         // Ten seconds by default: so that it is idle sooner.
         options.idle_checkpoint = Duration::from_secs(1);
     }
@@ -47,7 +47,7 @@ fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<Engine> {
     let node = Node::open(dir.join("data"), options).unwrap();
     let found = node.open_all().unwrap();
     let mut logs: Vec<Log> = found.into_iter().map(|(_, log)| log.unwrap()).collect();
-    if logs.len() != shape.logs {
+    if logs.len() != shape.logs && shape.kind != Kind::NewLogs {
         logs = super::in_parallel(shape.logs, |log| {
             node.open_log(&name(log), LogOptions::default()).unwrap()
         });
@@ -118,6 +118,11 @@ impl Store for Engine {
             true => pollster::block_on(log.publish_async(WriteClass::Publish, &record)).unwrap(),
             false => log.publish(WriteClass::Publish, &record).unwrap(),
         };
+    }
+
+    fn append_to_new(&self, log: usize, payload: &[u8]) {
+        let log = self.node().open_log(&name(log), LogOptions::default()).unwrap();
+        log.publish(WriteClass::Publish, &[NewRecord::new(payload)]).unwrap();
     }
 
     fn batch(&self, log: usize, payload: &[u8], count: usize) {
@@ -209,8 +214,16 @@ fn leaves_out_but_batches(kind: Kind) -> Option<&'static str> {
 
 /// Of what is the same whichever way commits are written, one is enough.
 fn leaves_out_same(kind: Kind) -> Option<&'static str> {
-    matches!(kind, Kind::Scan | Kind::Reopen { .. } | Kind::Idle | Kind::Growth)
-        .then_some("as plimsoll")
+    matches!(
+        kind,
+        Kind::Scan
+            | Kind::Reopen { .. }
+            | Kind::Idle
+            | Kind::Growth
+            | Kind::NewLogs
+            | Kind::Partitions { .. }
+    )
+    .then_some("as plimsoll")
 }
 
 pub(crate) fn systems() -> Vec<System> {
@@ -231,6 +244,12 @@ pub(crate) fn systems() -> Vec<System> {
         system(
             "plimsoll",
             "publish: one record, durable on return; default options",
+            leaves_out,
+            |dir: &Path, shape: &Shape| open(dir, shape, with_spares(shape)),
+        ),
+        system(
+            super::OTHER,
+            "the same, in the build that --other names",
             leaves_out,
             |dir: &Path, shape: &Shape| open(dir, shape, with_spares(shape)),
         ),
