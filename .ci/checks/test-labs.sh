@@ -47,8 +47,8 @@ else
     PLIMSOLL_BIN=$(realpath -e "${PLIMSOLL_BIN:-$TARGET_DIR/release/plimsoll}")
     export PLIMSOLL_BIN
     optimised -E "$filter" "$@"
-    # Once more, with every publish that can going through its shard's log. The full-disk test chooses that by itself.
-    PLIMSOLL_BROKER__SHARD_LOG=always optimised -E 'binary(broker) - test(/^full_disk::/)' "$@"
+    # Once more, with every append that can going through the journal. The full-disk test chooses that by itself.
+    BROKER_ALWAYS_JOURNAL=1 optimised -E 'binary(broker) - test(/^full_disk::/)' "$@"
     # The other slow tests, as the first tier has built them.
     cargo nextest run --workspace --run-ignored only --no-tests pass \
         -E 'not (binary_id(engine-tests::engine) | binary_id(broker-tests::broker))' "$@" || code=1

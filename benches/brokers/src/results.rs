@@ -45,9 +45,8 @@ impl Traffic {
 /// Plimsoll's work in the background, by its metrics.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Upkeep {
-    /// Messages that were published to a shard's log, and that were moved from there.
-    pub(crate) logged: f64,
-    pub(crate) moved: f64,
+    /// Bytes in the journal, or by how many it has grown.
+    pub(crate) journaled: f64,
     /// Older builds do not count them.
     pub(crate) snapshots: Option<f64>,
 }
@@ -55,8 +54,7 @@ pub(crate) struct Upkeep {
 impl Upkeep {
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
-            logged: self.logged - before.logged,
-            moved: self.moved - before.moved,
+            journaled: self.journaled - before.journaled,
             snapshots: self.snapshots.zip(before.snapshots).map(|(now, before)| now - before),
         }
     }

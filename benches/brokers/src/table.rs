@@ -49,12 +49,11 @@ const IN_WRITES: [Column; 3] = [
     ("p50", |turn| Some(turn.way?[0] / turn.sync_micros?), 2),
     ("p99", |turn| Some(turn.way?[1] / turn.sync_micros?), 2),
 ];
-const DEFERRED: [Column; 6] = [
+const DEFERRED: [Column; 5] = [
     ("load, s", |turn| Some(turn.seconds), 2),
     ("work after it, s", |turn| Some(turn.deferred), 2),
     ("rate without that", IN_LOAD, 0),
-    ("to shard log", |turn| Some(turn.upkeep?.logged), 0),
-    ("moved", |turn| Some(turn.upkeep?.moved), 0),
+    ("journal growth", |turn| Some(turn.upkeep?.journaled), 0),
     ("snapshots", |turn| turn.upkeep?.snapshots, 0),
 ];
 
@@ -197,14 +196,7 @@ fn remarks(part: &Part, rounds: usize) -> Vec<Line> {
         remark("did not come to rest", &|turn| turn.restless);
         remark("other servers worked meanwhile", &|turn| turn.others > OTHERS);
         remark("too slow for further rounds", &|_| turns.len() < rounds);
-        if part.row.kind == Kind::Publish {
-            remark("left over a tenth of its messages unmoved", &|turn| {
-                let messages = turn.rate_in_load * turn.seconds;
-                turn.upkeep.is_some_and(|it| it.logged - it.moved > messages / 10.0)
-            });
-        }
         if part.row.unread > 0 {
-            remark("moved nothing", &|turn| turn.upkeep.is_some_and(|it| it.moved == 0.0));
             remark("wrote no snapshot", &|turn| {
                 turn.upkeep.is_some_and(|it| it.snapshots == Some(0.0))
             });

@@ -218,12 +218,12 @@ impl Load {
         }
         self.start_consumers();
         let has_backlog = self.row.kind == Kind::Publish || self.row.unread > 0;
-        // Plimsoll never moves the newest part of a backlog. So the turn must inherit such a part, as it leaves one.
+        // Plimsoll has the newest part of a backlog only in its journal. So the turn must inherit such a part, as it leaves one.
         for _ in 0..2 * WARM_UPS {
             let before = of.upkeep();
             self.publish_for(length / WARM_UPS).await?;
             self.catch_up().await?;
-            let owes = of.upkeep_since(before).is_some_and(|it| it.logged > 0.0 && it.moved == 0.0);
+            let owes = of.upkeep_since(before).is_some_and(|it| it.journaled > 0.0);
             if !(has_backlog && owes) {
                 break;
             }

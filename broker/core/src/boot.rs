@@ -61,11 +61,6 @@ impl Time {
         Self { clock, boot }
     }
 
-    /// Blocks the calling thread.
-    pub(crate) fn sleep(&self, time: Duration) {
-        self.clock.sleep(time);
-    }
-
     /// Milliseconds of `CLOCK_BOOTTIME`: what deadlines in memory are counted in. Never goes back.
     #[must_use]
     pub(crate) fn boot_ms(&self) -> u64 {

@@ -115,11 +115,7 @@ bounds! {
     /// The most changed messages that a scheduler looks up at once. At a start, each one that was ever delivered has changed.
     changes_at_once: usize = 4_096, least 1;
     /// The most bytes that one round moves out of a shard's log. Its messages are in memory together.
-    move_bytes: u64 = 8 << 20, least 1;
-    /// The most bands of one such round.
-    move_bands: usize = 256, least 1;
-    /// The bytes of one of its steps. Smaller writes would cost more requests, and have zeros written ahead of them.
-    move_step_bytes: u64 = 256 << 10, least 1;
+    move_bytes: u64 = 512 << 10, least 1;
     /// The most logs of a shard that are truncated at once.
     truncations: usize = 4, least 1;
     /// The most logs whose stuck messages are counted in one turn.
@@ -128,16 +124,6 @@ bounds! {
     relocation_gain: u64 = 8, least 2;
     /// The most waiting messages that are deferred at once.
     deferred_messages: usize = 10_000, least 1;
-
-    // The shard log. With smaller sizes it would get no message, which `shard_log` can say too.
-    /// The largest message that a shard's log takes. Its entry must fit into the smallest file.
-    shared_message_bytes: u64 = 32 << 10, least 1_024;
-    /// A publish of so many bytes is worth a sync of its own.
-    bulk_bytes: u64 = 64 << 10, least 1_024;
-    /// With so many ready messages, a new one does not get its lease soon.
-    backlog_messages: u64 = 1_000, least 1;
-    /// Queues share a log if so many publishes of a window, and a quarter of all, meet one to another queue.
-    overlaps_min: u64 = 16, least 1;
 
     // Snapshots.
     /// A snapshot is written when there are so many times its size of entries since the last one.
@@ -152,12 +138,8 @@ bounds! {
     save_keys_bytes: u64 = 16 << 20, least 1;
 
     // Times.
-    /// How long a message stays in the shard's log at most.
-    unmoved_ms: u64 = 5 * 60 * 1_000, least 1;
     /// How often the ends of the logs that have grown are noted. So an older copy of a log is known for what it is, also after a crash.
     note_ends_ms: u64 = 60_000, least 1_000;
-    /// How long a broker that is stopping begins new rounds of moving.
-    stop_moving_ms: u64 = 3_000, least 1;
     /// How long a log without a message must be quiet before its last file is freed. Its idempotency keys have usually ended by then.
     quiet_ms: u64 = 10 * 60 * 1_000, least 1;
     /// The same while space runs short.

@@ -82,7 +82,7 @@ mod enabled {
     pub use fail;
 
     /// All of them, with what they come before.
-    pub const STEPS: [(&str, &str); 12] = [
+    pub const STEPS: [(&str, &str); 11] = [
         ("start_catalogue", "the storage is open, the catalogue is not read"),
         ("start_shards", "the catalogue is read, no shard is loaded"),
         ("start_owners", "all shards are loaded, nobody is served"),
@@ -91,7 +91,6 @@ mod enabled {
         ("transfer_end", "the copies are durable, and the dead letters are still there"),
         ("relocate_copy", "no message is copied to the side log"),
         ("relocate_event", "the copies are durable, and nothing says where they are"),
-        ("move_copy", "young messages are due, and none is copied to its queue's log"),
         ("snapshot_free", "a snapshot is durable, the events before it are still there"),
         ("catalogue_compact", "the catalogue is due to be written anew"),
         ("catalogue_free", "it is, and the old records are still there"),

@@ -10,9 +10,7 @@ pub mod broker {
     #[doc(inline)]
     pub use plimsoll_broker_core::api::Rates;
     #[doc(inline)]
-    pub use plimsoll_broker_core::broker::{
-        Broker, BrokerOptions, ClusterOptions, ShardLog, StartError,
-    };
+    pub use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions, StartError};
 }
 
 use plimsoll_broker_core::{

@@ -2,12 +2,13 @@
 
 use broker_tests::checks::sharing::{Machine, SOON, drain, fill};
 use broker_tests::common;
+use broker_tests::common::Journal;
 use broker_tests::common::{ack, declare, disk, message, name, on_disk, publish, receive, sweep};
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, What};
 use plimsoll_broker_core::api::{NewMessage, Verb};
 use plimsoll_broker_core::backup::{self, BadBackup, Message, Record, Verifier};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use plimsoll_broker_core::service::{
     Address, Backup, Caller, Credentials, Error, RestoreNeeds, RestorePart,
 };
@@ -51,8 +52,8 @@ fn texts(records: &[(Record, Vec<u8>)]) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_finished_during_a_backup_is_freed_only_after_it() {
-    for way in [ShardLog::Always, ShardLog::Never] {
-        let (machine, broker) = Machine::new(|options| options.shard_log = way).await;
+    for way in [Journal::Always, Journal::Never] {
+        let (machine, broker) = Machine::new(|options| way.set(&mut options.node)).await;
         let ((_served, caller), jobs) = (serve(&broker), name("jobs"));
         let files = || machine.files("0000000000000001/").len() + machine.files("side/").len();
         // These go to the side log.
@@ -60,13 +61,11 @@ async fn what_is_finished_during_a_backup_is_freed_only_after_it() {
         for one in receive(&broker, &jobs, 20, SOON).await {
             common::settle(&broker, &jobs, Verb::Reject, vec![one.receipt], None).await.unwrap();
         }
-        for _ in 0..if way == ShardLog::Never { 20 } else { 1 } {
+        for _ in 0..20 {
             fill(&broker, "jobs", 10).await;
             drain(&broker, "jobs").await;
         }
-        if way == ShardLog::Never {
-            until("a relocation", async || machine.files("side/").len() > 1).await;
-        }
+        until("a relocation", async || machine.files("side/").len() > 1).await;
         expected.extend(fill(&broker, "jobs", 60).await);
         let backup = caller.backup("", false).await.unwrap();
         assert!(caller.backup("", false).await.unwrap_err().message.contains("another backup"));
@@ -83,7 +82,7 @@ async fn what_is_finished_during_a_backup_is_freed_only_after_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_works_on_a_full_disk_unless_it_keeps_space() {
-    let (machine, broker) = Machine::new(|options| options.shard_log = ShardLog::Never).await;
+    let (machine, broker) = Machine::new(|options| Journal::Never.set(&mut options.node)).await;
     let ((_served, caller), expected) = (serve(&broker), fill(&broker, "jobs", 60).await);
     machine.fill_disk(&broker).await;
     assert_eq!(texts(&save(&caller).await), expected);
@@ -96,7 +95,7 @@ async fn a_backup_works_on_a_full_disk_unless_it_keeps_space() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_queue_and_a_damaged_one_are_named() {
-    let (machine, broker) = Machine::new(|options| options.shard_log = ShardLog::Never).await;
+    let (machine, broker) = Machine::new(|options| Journal::Never.set(&mut options.node)).await;
     let (_served, caller) = serve(&broker);
     for queue in ["2", "jobs", "mail"] {
         publish(&broker, &name(queue), queue).await;

@@ -2,9 +2,7 @@
 //! and what can go on goes on by itself.
 
 use broker_tests::common;
-use broker_tests::common::{
-    ack, ask, declare, disk, message, name, on_disk, publish, receive, text,
-};
+use broker_tests::common::{ack, ask, declare, disk, message, name, publish, receive, text};
 use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
 use plimsoll_broker_core::api::{AttentionItem, Fault, NoMessages, QueueSettings, Settled, Verb};
@@ -18,7 +16,7 @@ const SOON: Duration = testkit::PATIENCE;
 const LONG: Duration = Duration::from_secs(25);
 
 async fn start(fs: &SimFileSystem) -> Broker {
-    let mut options = on_disk(fs);
+    let mut options = common::in_own_logs(fs);
     options.answer_max = Duration::from_secs(2);
     Broker::start(options).await.unwrap()
 }

@@ -17,7 +17,7 @@ fn workers_go_on_with_all_features() {
 }
 
 #[test]
-fn workers_go_on_with_the_shard_log() {
+fn workers_go_on_with_the_journal() {
     play(1..2, Scale { messages: 1_500, ..Scale::SMALL });
 }
 
@@ -29,11 +29,6 @@ fn a_broker_is_not_ready_while_a_low_reserve_holds_a_queue_back() {
 #[test]
 fn workers_go_on_with_throttles_that_are_declared_on_the_full_disk() {
     growth::throttle_keys(Scale::SMALL, 8, true).unwrap();
-}
-
-#[test]
-fn a_low_reserve_gets_back_the_files_behind_unmoved_messages() {
-    growth::events_behind_messages(Scale::SMALL).unwrap();
 }
 
 #[test]

@@ -282,7 +282,7 @@ async fn a_key_is_free_and_its_message_listed_only_when_the_death_is_durable() {
         // Its files are open under the names that faults go by.
         broker.stop().await;
         drop(broker);
-        broker = Broker::start(on_disk(&fs)).await.unwrap();
+        broker = Broker::start(common::in_own_logs(&fs)).await.unwrap();
         let got = receive(&broker, &jobs, 1, SOON).await;
         fs.inject(Bad::nth(OpKind::Sync, 0, What::Errno(5)).on("events/"));
         let receipt = vec![got[0].receipt.clone()];

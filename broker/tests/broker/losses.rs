@@ -1,11 +1,12 @@
 //! A record that holds no message, or an event that is lost, takes no other message along.
 
 use broker_tests::common;
+use broker_tests::common::Journal;
 use broker_tests::common::{ack, declare, message, name, publish, receive, text};
 use plimsoll::clock::SystemClock;
 use plimsoll::fs::OsFileSystem;
 use plimsoll_broker_core::api::{NewMessage, Seq, Verb};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use plimsoll_broker_core::name::QueueName;
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,8 +18,8 @@ use testkit::asynchronous::until_long;
 const LANE: &str = "data/logs/broker/queue/0000000000000001/4";
 const EVENTS: &str = "data/logs/broker/events/01";
 
-async fn start(dir: &Path, shard_log: ShardLog) -> Broker {
-    let mut options = BrokerOptions { shard_log, ..BrokerOptions::new(vec![dir.join("data")]) };
+async fn start(dir: &Path, journal: Journal) -> Broker {
+    let mut options = journal.with(BrokerOptions::new(vec![dir.join("data")]));
     options.node.segment_size = 64 << 10;
     Broker::start(options).await.unwrap()
 }
@@ -68,12 +69,12 @@ fn flip_and_repair(dir: &Path, file: &Path, at: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_message_behind_a_full_read_ahead_takes_no_other_along() {
     let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
-    let broker = start(dir.path(), ShardLog::Always).await;
+    let broker = start(dir.path(), Journal::Always).await;
     declare(&broker, &jobs).await;
     fill(&broker, &jobs, 1..=513, 8).await;
     broker.cancel(&jobs, Seq(513)).await.unwrap();
     stop(broker).await;
-    let broker = start(dir.path(), ShardLog::Always).await;
+    let broker = start(dir.path(), Journal::Always).await;
     assert_eq!(drain(&broker, &jobs).await, (1..=512).collect());
     stop(broker).await;
 }
@@ -81,7 +82,7 @@ async fn a_cancelled_message_behind_a_full_read_ahead_takes_no_other_along() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_of_the_newest_message_takes_no_other_along() {
     let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
-    let broker = start(dir.path(), ShardLog::Never).await;
+    let broker = start(dir.path(), Journal::Never).await;
     declare(&broker, &jobs).await;
     fill(&broker, &jobs, 1..=512, 8).await;
     publish(&broker, &jobs, "the newest").await;
@@ -89,7 +90,7 @@ async fn a_repair_of_the_newest_message_takes_no_other_along() {
     let file = last_file(&dir.path().join(LANE));
     let at = fs::read(&file).unwrap().windows(10).position(|bytes| bytes == b"the newest");
     flip_and_repair(dir.path(), &file, at.unwrap());
-    let broker = start(dir.path(), ShardLog::Never).await;
+    let broker = start(dir.path(), Journal::Never).await;
     assert_eq!(drain(&broker, &jobs).await, (1..=512).collect());
     stop(broker).await;
 }
@@ -103,7 +104,7 @@ async fn after_a_repair_only_messages_are_counted_and_no_id_comes_again() {
     ];
     for (kind, lost) in kinds.into_iter().flat_map(|kind| [1, 150, 300].map(|lost| (kind, lost))) {
         let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
-        let broker = start(dir.path(), ShardLog::Never).await;
+        let broker = start(dir.path(), Journal::Never).await;
         declare(&broker, &jobs).await;
         let mut all = Vec::from_iter((1..=300).map(|id| message(&format!("  {id} "))));
         all.iter_mut().for_each(kind);
@@ -115,8 +116,8 @@ async fn after_a_repair_only_messages_are_counted_and_no_id_comes_again() {
         let at = bytes.windows(payload.len()).position(|bytes| bytes == payload.as_bytes());
         flip_and_repair(dir.path(), &file, at.unwrap());
         // The second start has the gap from a snapshot.
-        stop(start(dir.path(), ShardLog::Never).await).await;
-        let broker = start(dir.path(), ShardLog::Never).await;
+        stop(start(dir.path(), Journal::Never).await).await;
+        let broker = start(dir.path(), Journal::Never).await;
         let counts = broker.show(&jobs).await.unwrap().summary.counts;
         assert_eq!(counts.ready + counts.delayed, 299, "without {lost}");
         assert!(publish(&broker, &jobs, "301").await > 300, "without {lost}");
@@ -146,7 +147,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_of_any_event_loses_no_message() {
     let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
-    let broker = start(dir.path(), ShardLog::Never).await;
+    let broker = start(dir.path(), Journal::Never).await;
     declare(&broker, &jobs).await;
     fill(&broker, &jobs, 1..=4, 8).await;
     fill(&broker, &jobs, 5..=70, 4_000).await;
@@ -165,7 +166,7 @@ async fn a_repair_of_any_event_loses_no_message() {
             cp.arg("-r").arg(dir.path().join("data")).arg(copy.path()).status().unwrap().success()
         );
         flip_and_repair(copy.path(), &last_file(&copy.path().join(EVENTS)), at);
-        let broker = start(copy.path(), ShardLog::Never).await;
+        let broker = start(copy.path(), Journal::Never).await;
         for id in [1, 2, 4].into_iter().chain(65..=70) {
             let found = broker.message(&jobs, Seq(id)).await;
             assert!(found.is_ok(), "byte {at}: message {id}: {found:?}");

@@ -117,6 +117,7 @@ async fn a_later_max_dead_deletes_the_oldest_and_a_later_dead_letter_queue_gets_
     let mut scene = with_dead(json!({}), numbered()).await;
     change(&scene, |settings| settings.max_dead = DEAD - 320).await;
     scene.until(STEP, async || dead_count(&scene).await == DEAD - 320).await;
+    common::events_written(&scene.broker, &scene.queue).await;
     scene.crash().await;
     has_dead(&scene, 321..=DEAD).await;
     until_paged(&scene).await;

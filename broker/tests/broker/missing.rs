@@ -244,7 +244,7 @@ async fn q1_an_older_copy_of_a_queue_is_missed_without_an_orderly_stop() {
     let mut options = options(dir.path());
     options.clock = Some(Arc::<Clock>::clone(&clock));
     // The copy must hold the first message.
-    options.shard_log = plimsoll_broker_core::broker::ShardLog::Never;
+    options.node.journal = false;
     let broker = Broker::start(options).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;

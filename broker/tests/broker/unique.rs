@@ -1,10 +1,11 @@
 //! Unique keys. A text such as `a1` is a message of customer `a`.
 
+use broker_tests::common::Journal;
 use broker_tests::common::{self, name, no_backoff};
 use broker_tests::scene::{DAY, Scene, of, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker_core::api::{Band, NewMessage, QueueSettings, Seq, Verb};
-use plimsoll_broker_core::broker::{BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::BrokerOptions;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,7 +91,7 @@ async fn each_repeat_starts_the_delay_anew() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_whose_deletion_was_lost_is_completed_by_the_next_start() {
     // In the shard's log, the message would be lost with the deletion.
-    let own_logs = |options: &mut BrokerOptions| options.shard_log = ShardLog::Never;
+    let own_logs = |options: &mut BrokerOptions| Journal::Never.set(&mut options.node);
     let mut scene = unique_on(json!({ "when_duplicate": "replace" }), own_logs).await;
     scene.publish("a1 b1").await;
     // Faults go by the names that files have after a start.

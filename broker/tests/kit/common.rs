@@ -5,16 +5,35 @@ use plimsoll::fs::sim::SimFileSystem;
 use plimsoll_broker_core::api::{
     Delivered, Fault, NewMessage, QueueSettings, Receive, Settle, Settled, Verb,
 };
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use plimsoll_broker_core::name::QueueName;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default options. The tests run twice: as the broker chooses, and with `PLIMSOLL_BROKER__SHARD_LOG=always`.
+/// When appends use the engine's journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Journal {
+    Auto,
+    Always,
+    Never,
+}
+
+impl Journal {
+    pub fn set(self, node: &mut plimsoll::NodeOptions) {
+        (node.journal, node.always_journal) = (self != Self::Never, self == Self::Always);
+    }
+
+    pub fn with(self, mut options: BrokerOptions) -> BrokerOptions {
+        self.set(&mut options.node);
+        options
+    }
+}
+
+/// The default options. The tests run twice: as the engine chooses, and with `BROKER_ALWAYS_JOURNAL` set.
 pub fn defaults(data: Vec<PathBuf>) -> BrokerOptions {
-    let way = std::env::var("PLIMSOLL_BROKER__SHARD_LOG").map(|way| way.parse().unwrap());
-    BrokerOptions { shard_log: way.unwrap_or_default(), ..BrokerOptions::new(data) }
+    let always = std::env::var_os("BROKER_ALWAYS_JOURNAL");
+    always.map_or(Journal::Auto, |_| Journal::Always).with(BrokerOptions::new(data))
 }
 
 /// The cases of a crash test that are tried: all in the second tier, which sets `PLIMSOLL_SWEEP`, and else a sample.
@@ -47,7 +66,7 @@ pub fn on_disk(fs: &SimFileSystem) -> BrokerOptions {
 
 /// The same for a test in which one log fails and the others go on.
 pub fn in_own_logs(fs: &SimFileSystem) -> BrokerOptions {
-    BrokerOptions { shard_log: ShardLog::Never, ..on_disk(fs) }
+    Journal::Never.with(on_disk(fs))
 }
 
 pub async fn start(dir: &Path) -> Broker {

@@ -175,8 +175,7 @@ impl System for Plimsoll {
         let pages: Vec<_> = pages.collect::<Option<_>>()?;
         let sum = |name| pages.iter().map(|page| metric(page, name)).sum::<Option<f64>>();
         Some(Upkeep {
-            logged: sum("plimsoll_shard_log_published_total")?,
-            moved: sum("plimsoll_shard_log_moved_total")?,
+            journaled: sum("plimsoll_journal_bytes").unwrap_or(0.0),
             snapshots: sum("plimsoll_shard_snapshots_total"),
         })
     }

@@ -40,7 +40,7 @@ mod webhook;
 
 pub(crate) use crate::audit::Actor;
 pub(crate) use crate::owner::{Credit, Held, Shown};
-pub use crate::owner::{Exchange, Exchanges, Handoff, Received, ShardLog};
+pub use crate::owner::{Exchange, Exchanges, Handoff, Received};
 pub use cluster::parse_question;
 
 pub(crate) use catalogue::RoutingError;

@@ -1,6 +1,5 @@
 //! The settings of a broker.
 
-use super::ShardLog;
 use crate::api::bounds::Bounds;
 use crate::api::{KEY_WINDOW_MS, Rates};
 use crate::catalogue::QUEUES_MAX;
@@ -40,10 +39,8 @@ pub struct BrokerOptions {
     /// The most bytes of the outcomes and results that all queues keep; by default 64 MiB, or a sixteenth of the memory limit if
     /// that is less.
     pub results_max: Option<u64>,
-    /// When the queues of a shard share its log, and so their syncs.
-    pub shard_log: ShardLog,
-    /// Over how many shards of their data directory new queues are spread; all by default. Queues of one shard share their syncs,
-    /// and different shards can work on different threads.
+    /// Over how many shards of their data directory new queues are spread; all by default. Different shards can
+    /// work on different threads.
     pub shards_used: u8,
     /// How long an owner may take to answer, beside what a receive waits; 30 s by default. A disk that hangs, or has no
     /// space for an event, answers nobody.
@@ -80,7 +77,6 @@ impl BrokerOptions {
             snapshot_bytes: 4 << 20,
             index_bytes: None,
             results_max: None,
-            shard_log: ShardLog::default(),
             shards_used: crate::logs::SHARDS,
             answer_max: Duration::from_secs(30),
             rates: Rates::default(),

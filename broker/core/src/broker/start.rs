@@ -8,7 +8,7 @@ use super::owners::Owners;
 use super::settings::Settings;
 use super::survey::Activity;
 use super::transfer::Transfers;
-use super::{BrokerOptions, Inner, ShardLog, StartError, Writers};
+use super::{BrokerOptions, Inner, StartError, Writers};
 use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
@@ -17,7 +17,7 @@ use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, Qu
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
-use crate::owner::{self, Files, Inbox, Layout, MOVERS, Owner, Registry, Shared};
+use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::reserve::Account;
@@ -40,9 +40,6 @@ const BLOCKING: usize = 24;
 const RESULTS_MAX: usize = 64 << 20;
 /// Stack traces get half of what results get, and at most this.
 const TRACES_MAX: usize = 32 << 20;
-/// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
-/// get a limit of that size.
-const YOUNG_MAX: u64 = 64 << 20;
 
 pub(super) fn data(error: impl std::fmt::Display) -> StartError {
     StartError::Data(error.to_string().into())
@@ -399,7 +396,7 @@ fn sweep(
 }
 
 pub(super) async fn start(
-    options: BrokerOptions,
+    mut options: BrokerOptions,
     cluster: Option<ClusterOptions>,
 ) -> Result<Inner, StartError> {
     if cluster.is_some() && options.data.len() > 1 {
@@ -415,6 +412,8 @@ pub(super) async fn start(
     let clock = options.clock.clone().unwrap_or_else(|| Arc::new(plimsoll::clock::SystemClock));
     let time = Time::new(clock);
     let fs = options.fs.clone().unwrap_or_else(|| Arc::new(plimsoll::fs::OsFileSystem));
+    // In a cluster, the queues of a shard share its Raft log.
+    options.node.journal &= cluster.is_none();
     let nodes = open_nodes(&options, &fs).await?;
     step!("start_catalogue");
     let of_logs = Arc::clone(&fs);
@@ -487,11 +486,6 @@ pub(super) async fn start(
             in_flight_max: options.in_flight_max,
             snapshot_bytes: options.snapshot_bytes,
             // In a cluster all logs of a shard share the syncs of its group anyway.
-            shard_log: if cluster.is_some() { ShardLog::Never } else { options.shard_log },
-            young_bytes: AtomicU64::new(0),
-            young_max: options.node.segment_size.clamp(256 << 10, YOUNG_MAX),
-            movers: Arc::new(Semaphore::new(MOVERS.into())),
-            rewriter: Arc::new(Semaphore::new(1)),
             dedup_bytes: AtomicU64::new(0),
             registry: Arc::clone(&registry),
             audit: audit.clone(),

@@ -47,15 +47,6 @@ pub struct BrokerStats {
     /// Those that it failed on.
     #[serde(skip)]
     pub script_failures: u64,
-    /// Messages that were published to a shard's log.
-    #[serde(skip)]
-    pub shard_log_published: u64,
-    /// Messages that were moved from there to their queue's log, and so written twice.
-    #[serde(skip)]
-    pub shard_log_moved: u64,
-    /// Messages that were finished there, so that only a stub was moved.
-    #[serde(skip)]
-    pub shard_log_finished: u64,
     /// How often `adaptive_prefetch` reduced what a consumer may have in flight.
     #[serde(skip)]
     pub prefetch_reductions: u64,
@@ -82,9 +73,6 @@ impl Broker {
         for owner in &self.inner.owners.all {
             let tally = *owner.tally.lock();
             sum.published += tally.all.published;
-            sum.shard_log_published += tally.shared;
-            sum.shard_log_moved += tally.moved;
-            sum.shard_log_finished += tally.stubs;
             sum.duplicates += tally.duplicates;
             sum.queue_full += tally.queue_full;
             sum.delivered += tally.all.delivered;

@@ -16,9 +16,7 @@ pub(crate) use entry::PART_MAX;
 pub(crate) use throttle::NO_QUEUE;
 pub use throttle::{BucketId, Draws, Hold, ThrottleEvent, ThrottleSet};
 pub use wire::BadEvent;
-pub(crate) use young::STUBS_MAX;
 pub use young::YoungEntry;
-pub(crate) use young::put_publish;
 
 use crate::api::{Band, QueueId, Seq};
 use crate::name::ConsumerName;

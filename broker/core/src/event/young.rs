@@ -1,9 +1,9 @@
-//! Entries about *young* messages: those that are in their shard's log and not yet in their queue's.
+//! Entries about *young* messages: those that an earlier version has left in their shard's log.
 
 use super::Place;
 use super::wire::{self, BadEvent, Reader};
 use crate::api::{Band, QueueId, Seq};
-use plimsoll::{NewRecord, Offset, Record};
+use plimsoll::{Offset, Record};
 
 /// These have layout 2, so that no older version starts: it would lose the messages.
 pub(super) const OLDEST: u8 = 0x20;
@@ -11,7 +11,7 @@ const PUBLISH: u8 = 0x21;
 pub(super) const STUBS: u8 = 0x22;
 
 /// The most stubs of one entry.
-pub(crate) const STUBS_MAX: u32 = 4_096;
+const STUBS_MAX: u32 = 4_096;
 
 /// See the top of the module. These entries change no state, and no snapshot stands for them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum YoungEntry {
         first: Place,
         /// When the last was published, in Unix milliseconds.
         millis: u64,
-        /// How many: 1 to [`STUBS_MAX`].
+        /// How many: 1 to 4,096.
         count: u32,
         /// The number of the last.
         seq: Seq,
@@ -52,21 +52,6 @@ fn put_front(out: &mut Vec<u8>, kind: u8, queue: QueueId, place: Place, millis: 
     wire::put_number(out, millis);
 }
 
-/// Appends a [`YoungEntry::Publish`], from borrowed parts.
-pub(crate) fn put_publish(
-    out: &mut Vec<u8>,
-    queue: QueueId,
-    place: Place,
-    millis: u64,
-    record: NewRecord<'_>,
-) {
-    out.reserve(40 + record.headers.len() + record.payload.len());
-    put_front(out, PUBLISH, queue, place, millis);
-    wire::put_count(out, record.headers.len());
-    out.extend_from_slice(record.headers);
-    out.extend_from_slice(record.payload);
-}
-
 impl YoungEntry {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
@@ -76,7 +61,9 @@ impl YoungEntry {
             }
             Self::Publish { queue, band, record: Record { offset, millis, headers, payload } } => {
                 let place = Place { band: *band, offset: *offset };
-                put_publish(out, *queue, place, *millis, NewRecord { headers, payload });
+                put_front(out, PUBLISH, *queue, place, *millis);
+                wire::put_count(out, headers.len());
+                out.extend(headers.iter().chain(payload));
             }
             Self::Stubs { queue, first, millis, count, seq, total } => {
                 put_front(out, STUBS, *queue, *first, *millis);

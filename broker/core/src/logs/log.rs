@@ -46,6 +46,12 @@ impl Log {
         }
     }
 
+    pub(crate) fn expect_dependent_commit(&self) {
+        if let Self::Local(log) = self {
+            log.expect_dependent_commit();
+        }
+    }
+
     /// The replicas of a log each have other files.
     pub(crate) fn room(&self) -> u64 {
         if let Self::Local(log) = self { log.room() } else { 0 }

@@ -35,10 +35,10 @@ pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub(crate) use shard::{
-    Blocked, LargeMessages, Layout, Listed, MOVERS, Registry, STOP_MAX, Shared, VolumeSize,
-    check_room, check_size,
+    Blocked, LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
+    check_size,
 };
-pub use shard::{Exchange, Exchanges, ShardLog};
+pub use shard::{Exchange, Exchanges};
 
 use crate::bounds;
 use crate::task::{on_other_thread, spawn};
@@ -208,12 +208,9 @@ impl Owner {
 
     /// Writes what the turn has left, and reports what it has changed.
     fn finish_turn(&mut self) {
-        let Self {
-            shard, loader, observer, reclaimer, dead_letters, publishes, deliveries, ..
-        } = self;
+        let Self { shard, loader, observer, reclaimer, dead_letters, publishes, .. } = self;
         dead::trim_dead(shard);
         dead_letters.tend_pages(shard);
-        publishes.advance_sharing(shard, deliveries);
         reclaimer.move_messages(shard);
         loader.open_logs(shard);
         shard.drive_journal();

@@ -16,7 +16,6 @@ impl Owner {
         self.shard.stopping = Some(self.shard.time.elapsed() + STOP_MAX);
         self.stopped = Some(answer);
         self.inbox.commands.close();
-        self.shard.unmoved.look_again();
         while let Ok(command) = self.inbox.commands.try_recv() {
             match self.shard.mode {
                 Mode::Running => self.command(command),
@@ -44,7 +43,7 @@ impl Owner {
     /// Gives the inbox back, unless the broker stops.
     pub(super) fn leave(mut self) -> Option<Inbox> {
         let stopped = self.stopped.take();
-        let Self { shard, observer, reclaimer, deliveries, .. } = &mut self;
+        let Self { shard, observer, deliveries, .. } = &mut self;
         if let Some(answer) = stopped {
             shard.journal.drop_pending("the broker has stopped");
             let _ = answer.send(());
@@ -60,7 +59,6 @@ impl Owner {
         let is_own = |queue| logs::shard(queue, logs::SHARDS) == shard.layout.shard;
         shard.shared.grantor.ledger().forget(&shard.state.history, is_own);
         observer.withdraw(shard);
-        reclaimer.withdraw(shard);
         Some(self.inbox)
     }
 }

@@ -31,10 +31,6 @@ pub(crate) struct Needs {
     pub(crate) details: u64,
     /// The snapshot that is under way.
     pub(crate) writing: u64,
-    /// Events and keys that pile up while unmoved messages are rewritten.
-    pub(crate) pinned: u64,
-    /// The largest file of such messages.
-    pub(crate) rewrite: u64,
     /// The files of its event log that will return to the reserve.
     pub(crate) taken: u64,
     pub(crate) memory: StateBytes,
@@ -51,8 +47,6 @@ pub(crate) struct Claim {
     /// With less than this, its next snapshot may not fit.
     least: u64,
     writing: u64,
-    /// Shards take turns to rewrite, so only the largest counts.
-    rewrite: u64,
     /// Every replica must also have memory for the shard's state.
     pub(crate) memory: StateBytes,
 }
@@ -142,7 +136,6 @@ impl Balance {
             unspent: sum.unspent + one.unspent,
             least: sum.least + one.least,
             writing: sum.writing + one.writing,
-            rewrite: sum.rewrite.max(one.rewrite),
             ..sum
         });
         Self { all, ..empty }
@@ -172,13 +165,12 @@ impl Balance {
     }
 
     pub(super) fn target(&self) -> u64 {
-        (self.all.total + self.all.rewrite + self.shared())
-            .next_multiple_of(self.file_size().max(1))
+        (self.all.total + self.shared()).next_multiple_of(self.file_size().max(1))
     }
 
     pub(crate) fn claim(&self, needs: &Needs) -> Claim {
         let files = if needs.later > 0 { self.files(SHARD_FILES) } else { 0 };
-        let cycle = self.cost(2 * needs.later + needs.later / 2 + needs.pinned) + files;
+        let cycle = self.cost(2 * needs.later + needs.later / 2) + files;
         let (details, writing) = (self.cost(needs.details), self.cost(needs.writing));
         let next = self.cost(needs.later).max(writing) + files / 2;
         Claim {
@@ -187,7 +179,6 @@ impl Balance {
                 + if self.is_disk_full() { 0 } else { details },
             least: self.cost(needs.now + needs.now / 8) + files / 2,
             writing,
-            rewrite: self.cost(needs.rewrite),
             memory: needs.memory,
         }
     }
@@ -204,7 +195,7 @@ impl Balance {
 
     /// What nobody claims.
     pub(crate) const fn unclaimed(&self) -> u64 {
-        let left = self.reserve.held.saturating_sub(self.all.unspent + self.all.rewrite);
+        let left = self.reserve.held.saturating_sub(self.all.unspent);
         if self.is_replicated { left / LEADERS } else { left }
     }
 
@@ -267,17 +258,6 @@ impl Balance {
             <= self
                 .buys(self.available().saturating_sub(self.all.writing + last))
                 .saturating_add(self.buys(room))
-    }
-
-    /// The most bytes of unmoved messages that may be rewritten to free their file.
-    pub(crate) fn rewrite_max(&self, room: u64) -> u64 {
-        let Reserve { held, substitutes, target, .. } = self.reserve;
-        // Nothing is risked before events take reserved files.
-        if held == target {
-            0
-        } else {
-            held.saturating_sub(self.all.writing) / 4 * 3 + substitutes + room
-        }
     }
 
     /// The space that a write may take.

@@ -1,4 +1,4 @@
-//! Where the *young* messages of a band are: those that are in their shard's log and not yet in the band's own. Pure.
+//! Where the *young* messages of a band are: those that an earlier version has left in their shard's log. Pure.
 
 mod replay;
 #[cfg(test)]
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 /// About what an entry takes in its log beside headers and payload.
 const OVERHEAD: usize = 48;
 
-/// One young message. It has all that a stub needs, so a finished message is never read again.
+/// One young message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Slot {
     /// The offset of its entry in the shard's log.
@@ -48,8 +48,6 @@ impl Slot {
 pub struct Young {
     first: Offset,
     slots: VecDeque<Slot>,
-    /// Those before this offset are durable.
-    confirmed: Offset,
     /// The lowest [`Slot::at`], if it was worked out since the last change.
     oldest: Option<Offset>,
 }
@@ -65,28 +63,10 @@ impl Young {
         (!self.is_empty()).then_some(self.first)
     }
 
-    /// The offset behind the last, confirmed or not, if there is one.
+    /// The offset behind the last, if there is one.
     #[must_use]
     pub fn end(&self) -> Option<Offset> {
         self.first().map(|first| first.plus(self.slots.len() as u64))
-    }
-
-    /// The offset behind the last that was confirmed.
-    pub(crate) const fn confirmed_end(&self) -> Offset {
-        self.confirmed
-    }
-
-    /// Adds messages that were staged, the first of them for the offset `first`.
-    pub(crate) fn stage(&mut self, first: Offset, slots: impl Iterator<Item = Slot>) {
-        debug_assert!(self.end().is_none_or(|end| end == first), "offsets have no holes");
-        if self.is_empty() {
-            self.first = first;
-        }
-        self.slots.extend(slots);
-    }
-
-    pub(crate) fn confirm(&mut self, end: Offset) {
-        self.confirmed = self.confirmed.max(end);
     }
 
     fn count_before(&self, offset: Offset) -> usize {
@@ -94,16 +74,8 @@ impl Young {
         count.unwrap_or(usize::MAX).min(self.slots.len())
     }
 
-    /// The confirmed ones with their offsets, in order.
-    pub(crate) fn confirmed(&self) -> impl DoubleEndedIterator<Item = (Offset, Slot)> {
-        let slots = self.slots.range(..self.count_before(self.confirmed)).enumerate();
-        slots.map(|(nth, slot)| (self.first.plus(nth as u64), *slot))
-    }
-
-    /// A confirmed one.
     pub(crate) fn get(&self, offset: Offset) -> Option<Slot> {
-        let slot = self.slots.get(self.count_before(offset)).copied();
-        slot.filter(|_| (self.first..self.confirmed).contains(&offset))
+        self.slots.get(self.count_before(offset)).copied().filter(|_| offset >= self.first)
     }
 
     /// The band's log holds all before `end`.
@@ -113,15 +85,6 @@ impl Young {
             self.slots.shrink_to(2 * self.slots.len());
             (self.first, self.oldest) = (end, None);
         }
-    }
-
-    /// These are durable in a later entry, whole or as stubs.
-    pub(crate) fn rewritten(&mut self, first: Offset, count: u32, at: Offset, as_stubs: bool) {
-        let range = self.count_before(first)..self.count_before(first.plus(count.into()));
-        for slot in self.slots.range_mut(range) {
-            (slot.at, slot.bytes) = (at, if as_stubs { 0 } else { slot.bytes });
-        }
-        self.oldest = None;
     }
 
     /// The shard's log must be kept from this offset on.

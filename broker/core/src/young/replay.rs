@@ -18,6 +18,8 @@ pub struct YoungReplay {
     lost: u64,
     /// The highest [`YoungEntry::Oldest`].
     oldest: Option<Offset>,
+    /// The last such entry does not say that no message is left.
+    pub(crate) is_used: bool,
 }
 
 impl YoungReplay {
@@ -29,6 +31,7 @@ impl YoungReplay {
         }
         self.end = at.plus(1);
         let Entry::Young(entry) = entry else { return };
+        self.is_used = *entry != YoungEntry::Oldest(at);
         match *entry {
             YoungEntry::Oldest(oldest) if Some(oldest) <= self.oldest => {}
             YoungEntry::Oldest(oldest) => {
@@ -47,11 +50,6 @@ impl YoungReplay {
                 self.bands.entry((queue, first.band)).or_default().extend(slots);
             }
         }
-    }
-
-    /// The log has held messages.
-    pub(crate) fn is_used(&self) -> bool {
-        self.oldest.is_some() || !self.bands.is_empty()
     }
 
     /// From where on the log had young messages, if that is before its first entry.
@@ -84,7 +82,7 @@ impl YoungReplay {
         let last = found.last_key_value().map(|(offset, _)| offset.plus(1));
         let Some(end) = last.or(moved_to) else { return Young::default() };
         let end = if is_lost(end, taken_to) { taken_to } else { end };
-        let mut young = Young { first: end, confirmed: end, ..Young::default() };
+        let mut young = Young { first: end, ..Young::default() };
         // They keep the log from its head on, so a later start finds the same gap.
         let at = self.missing_from().unwrap_or(head);
         let fill = |young: &mut Young, from: Offset, like: Slot| {

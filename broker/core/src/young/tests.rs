@@ -26,10 +26,8 @@ fn found(log: &[(u64, Entry)], moved_to: Option<u64>, taken_to: u64) -> Vec<(u64
     let mut replay = YoungReplay::default();
     log.iter().for_each(|(at, entry)| replay.take(Offset(*at), entry));
     let young = replay.finish(QUEUE, Band::DEFAULT, moved_to.map(Offset), Offset(taken_to));
-    young
-        .confirmed()
-        .map(|(offset, slot)| (offset.0, (!slot.is_stub()).then_some(slot.at.0)))
-        .collect()
+    let entry = |slot: &Slot| (!slot.is_stub()).then_some(slot.at.0);
+    (young.first.0..).zip(young.slots.iter().map(entry)).collect()
 }
 
 #[test]
@@ -62,19 +60,4 @@ fn only_a_repair_excuses_a_hole() {
     assert_eq!(found(&[(0, publish(1)), (1, publish(3))], Some(0), 5), [(3, Some(1))]);
     let repaired = found(&[(0, publish(1)), (9, publish(3))], Some(0), 5);
     assert_eq!(repaired, [(0, None), (1, Some(0)), (2, None), (3, Some(9)), (4, None)]);
-}
-
-#[test]
-fn a_staged_message_keeps_the_log_and_cannot_be_read() {
-    let mut young = Young::default();
-    young.stage(
-        Offset(5),
-        [40, 41].map(|at| Slot::new(Offset(at), 0, NewRecord::new(b""))).into_iter(),
-    );
-    assert_eq!((young.get(Offset(5)), young.confirmed().count()), (None, 0));
-    assert_eq!(young.oldest(), Some(Offset(40)));
-    young.confirm(Offset(6));
-    assert_eq!([4, 5, 6].map(|offset| young.get(Offset(offset)).is_some()), [false, true, false]);
-    young.forget_before(Offset(6));
-    assert_eq!((young.oldest(), young.end()), (Some(Offset(41)), Some(Offset(7))));
 }

@@ -5,12 +5,12 @@ mod returns;
 mod room;
 
 use crate::backup::{restore, save, serve};
+use broker_tests::common::Journal;
 use broker_tests::common::{self, message, name, no_backoff};
 use broker_tests::scene::{DAY, Scene, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll::{NewRecord, WriteClass};
 use plimsoll_broker_core::api::{Delivered, Fault, NewMessage, QueueId, Seq, Verb};
-use plimsoll_broker_core::broker::ShardLog;
 use plimsoll_broker_core::event::Entry;
 use plimsoll_broker_core::state::{Frame, Replay};
 use serde_json::{Value, json};
@@ -232,7 +232,7 @@ async fn cancelling_a_follower_cancels_its_tree_but_not_what_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_finds_a_member_that_has_not_joined() {
-    let mut scene = Scene::with(json!({}), |of| of.shard_log = ShardLog::Never).await;
+    let mut scene = Scene::with(json!({}), |of| Journal::Never.set(&mut of.node)).await;
     assert!(change(&scene, json!({ "groups": true })).await);
     send(&scene, [follower("f", 2)]).await;
     // Faults go by the names that files have after a start.
@@ -321,7 +321,7 @@ async fn wrong_uses_are_refused_one_by_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relocated_follower_is_released() {
-    let mut scene = Scene::with(json!({}), |of| of.shard_log = ShardLog::Never).await;
+    let mut scene = Scene::with(json!({}), |of| Journal::Never.set(&mut of.node)).await;
     assert!(change(&scene, json!({ "groups": true })).await);
     send(&scene, [follower("f", 1)]).await;
     for _ in 0..20 {
@@ -589,8 +589,8 @@ async fn a_named_job_keeps_its_first_id_and_time_wherever_it_moves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_delivery_of_a_job_has_the_same_time_of_publishing() {
-    for way in [ShardLog::Never, ShardLog::Always] {
-        let mut scene = Scene::with(json!({}), |of| of.shard_log = way).await;
+    for way in [Journal::Never, Journal::Always] {
+        let mut scene = Scene::with(json!({}), |of| way.set(&mut of.node)).await;
         let clock = scene.clock.clone();
         let ticks = tokio::spawn(async move {
             loop {

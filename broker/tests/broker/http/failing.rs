@@ -14,7 +14,8 @@ const BUDGET: u64 = 1 << 20;
 
 async fn start(fs: &SimFileSystem) -> Broker {
     let mut options = broker_tests::common::defaults(vec!["/data".into()]);
-    options.node.segment_size = 1 << 20;
+    // Faults go by the name of a log.
+    (options.node.segment_size, options.node.journal) = (1 << 20, false);
     options.answer_max = Duration::from_millis(500);
     options.fs = Some(Arc::new(fs.clone()));
     Broker::start(options).await.unwrap()

@@ -116,7 +116,7 @@ async fn a_full_disk_holds_up_no_ack_and_its_result_is_written_later() {
     assert_eq!(acked, json!({ "result": "done", "result_kept": false }));
     scene.fs.set_capacity(Some(1 << 30));
     served.ask_as("", "PATCH /limits", r#"{"disk":null}"#).await.is(200, "");
-    until("the disk has room", async || served.get("/node").await["level"] != "hard").await;
+    until("the disk has room", async || served.get("/node").await["level"] == "ok").await;
     served.leave_broker();
     scene.broker.stop().await;
     scene.broker = Broker::start(scene.options.clone()).await.unwrap();

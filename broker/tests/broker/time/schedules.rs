@@ -1,12 +1,13 @@
 //! Schedules: once for each due time, whatever the disk and the clock do.
 
+use broker_tests::common::Journal;
 use broker_tests::common::message;
 use broker_tests::scene::{DAY, Scene};
 use broker_tests::served::Served;
 use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, What};
 use plimsoll_broker_core::api::{Delivered, NewMessage, Verb};
-use plimsoll_broker_core::broker::{BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::BrokerOptions;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testkit::asynchronous::until;
@@ -184,9 +185,9 @@ async fn times_wait_for_the_quota_of_a_revoked_token_and_refusals_cost_nothing()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
 async fn a_crash_at_any_disk_call_neither_repeats_nor_loses_a_time() {
-    for way in [ShardLog::Never, ShardLog::Always] {
+    for way in [Journal::Never, Journal::Always] {
         for nth in 0.. {
-            let change = |options: &mut BrokerOptions| options.shard_log = way;
+            let change = |options: &mut BrokerOptions| way.set(&mut options.node);
             let mut hourly = Hourly::with(json!({}), json!({ "missed": "all" }), change).await;
             assert_eq!(hourly.at(1).await, [1]);
             let (Scene { fs, clock, .. }, served) = (&hourly.scene, &hourly.served);
@@ -219,7 +220,7 @@ async fn a_write_with_an_unknown_outcome_is_looked_for() {
     let logs = [("queue/", 0), ("events/", 0), ("events/", 1)];
     let cases = logs.into_iter().flat_map(|of| [(of, Reached::Everything), (of, Reached::Nothing)]);
     for ((log, nth), reached) in cases {
-        let own = |options: &mut BrokerOptions| options.shard_log = ShardLog::Never;
+        let own = |options: &mut BrokerOptions| Journal::Never.set(&mut options.node);
         let mut hourly = Hourly::with(json!({}), json!({ "missed": "all" }), own).await;
         assert_eq!(hourly.at(1).await, [1]);
         let fs = hourly.scene.fs.clone();
@@ -353,7 +354,7 @@ async fn many_are_published_and_listed_within_a_tokens_prefix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delay_of_a_year_holds_after_its_message_has_left_its_file() {
-    let mut scene = Scene::with(json!({}), |options| options.shard_log = ShardLog::Never).await;
+    let mut scene = Scene::with(json!({}), |options| Journal::Never.set(&mut options.node)).await;
     let late = |text: &str, delay_ms| NewMessage { delay_ms, ..message(text) };
     let refused = scene.broker.publish(&scene.queue, vec![late("", 31_536_000_001)]).await;
     assert!(refused.unwrap_err().to_string().contains("at most 31536000000"));

@@ -1,19 +1,21 @@
-//! Checks of the shard's log that each catch a planted fault (`tests/failpoints.rs`).
+//! Checks of shared syncs, and of what earlier versions have left in a shard's log, that each catch a planted fault (`tests/failpoints.rs`).
 
 use crate::clock::Clock;
+use crate::common::Journal;
 use crate::common::{ack, ask, declare, disk, message, name, on_disk, publish, receive, text};
-use plimsoll::Size;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Fault as Bad, NothingPersisted, OpKind, Reached, SimFileSystem, What};
-use plimsoll_broker_core::api::{Fault, Verb};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog, StartError};
+use plimsoll::{Log, NewRecord, Node, Offset, Size, WriteClass};
+use plimsoll_broker_core::api::{Band, Fault, NewMessage, QueueId};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, StartError};
+use plimsoll_broker_core::event::{Entry, YoungEntry};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub const SOON: Duration = testkit::PATIENCE;
 
-/// A disk and a clock for brokers that always use their shards' logs.
+/// A disk and a clock for brokers that always use the journal.
 pub struct Machine {
     pub fs: SimFileSystem,
     pub clock: Arc<Clock>,
@@ -32,9 +34,54 @@ impl Machine {
         (machine, broker)
     }
 
+    /// As an earlier version has left it: `jobs` has one message in its own log, and so many more in the log of its shard. Each has its
+    /// text as its idempotency key. Gives the texts as [`drain`] would.
+    pub async fn with_unmoved(count: usize, len: usize) -> (Self, Vec<String>) {
+        let all = Vec::from_iter((0..=count).map(|nth| nth.to_string()));
+        let stopped_with = async |texts: &[String]| {
+            let (machine, broker) = Self::new(|_| ()).await;
+            for texts in texts.chunks(32) {
+                let keyed = |text: &String| NewMessage {
+                    key: Some(text.clone()),
+                    ..message(&format!("{text:len$}"))
+                };
+                broker.publish(&name("jobs"), texts.iter().map(keyed).collect()).await.unwrap();
+            }
+            broker.stop().await;
+            machine
+        };
+        let (machine, model) = (stopped_with(&all[..1]).await, stopped_with(&all).await);
+        let (_model, lane) = model.open("broker/queue/0000000000000001/4");
+        let mut reader = lane.read_from(Offset(1)).unwrap();
+        let entries = std::iter::from_fn(|| reader.next().unwrap())
+            .map(|record| YoungEntry::Publish { queue: QueueId(1), band: Band::DEFAULT, record });
+        let (node, events) = machine.open("broker/events/01");
+        for entry in [YoungEntry::Oldest(events.tail())].into_iter().chain(entries) {
+            let mut bytes = Vec::new();
+            Entry::Young(entry).encode(&mut bytes);
+            events.publish(WriteClass::Publish, &[NewRecord::new(&bytes)]).unwrap();
+        }
+        node.close().unwrap();
+        (machine, all)
+    }
+
+    fn open(&self, log: &str) -> (Node, Log) {
+        self.fs.process_death();
+        let node = Node::builder("/data").options(self.options().node).keep_reserve();
+        let node = node.file_system(Arc::new(self.fs.process())).open().unwrap();
+        let mut small = plimsoll::LogOptions::default();
+        small.small = true;
+        let log = node.open_log(&log.parse().unwrap(), small).unwrap();
+        (node, log)
+    }
+
+    pub async fn start(&self) -> Result<Broker, StartError> {
+        Broker::start(self.options()).await
+    }
+
     fn options(&self) -> BrokerOptions {
         let mut options = on_disk(&self.fs.process());
-        options.shard_log = ShardLog::Always;
+        Journal::Always.set(&mut options.node);
         options.clock = Some(Arc::<Clock>::clone(&self.clock));
         let pool = &mut options.node.limits.pool;
         (pool.kept_back, pool.budget_cap, pool.prepared) = (Size(512 << 10), Size(0), 0);
@@ -45,7 +92,7 @@ impl Machine {
     pub async fn after_power_cut(&self) -> Result<Broker, StartError> {
         self.fs.power_cut(&mut NothingPersisted);
         self.fs.clear_faults();
-        Broker::start(self.options()).await
+        self.start().await
     }
 
     /// Lets so many minutes pass, and the owner of shard 1 see each. A leap makes the disk's sample old, which counts as soft.
@@ -124,66 +171,19 @@ pub async fn fill(broker: &Broker, queue: &str, count: usize) -> Vec<String> {
     all
 }
 
-/// A broker that gets no new file, and whose queue `jobs` is empty and has room in its own log.
-async fn without_files() -> (Machine, Broker) {
-    let (machine, broker) = Machine::new(|options| {
-        options.node.limits.pool.kept_back = Size(0);
-        options.answer_max = Duration::from_secs(3);
-    })
-    .await;
-    publish(&broker, &name("jobs"), &" ".repeat(33_000)).await;
-    drain(&broker, "jobs").await;
-    publish(&broker, &name("mail"), "first").await;
-    machine.fs.inject(Bad::nth(OpKind::Create, 0, What::Errno(5)).forever());
-    (machine, broker)
-}
-
-pub async fn a_refused_publish_reaches_no_log() {
-    let (machine, broker) = without_files().await;
-    let send = async |queue| {
-        let answers =
-            broker.publish(&name(queue), vec![message(&format!("{:9000}", "refused"))]).await;
-        answers.unwrap().remove(0)
-    };
-    while send("mail").await.is_ok() {}
-    assert!(matches!(send("jobs").await, Err(Fault::Unavailable(_))));
-    publish(&broker, &name("jobs"), "last").await;
-    let broker = machine.after_power_cut().await.unwrap();
-    assert_eq!(drain(&broker, "jobs").await, ["last"]);
-}
-
 pub async fn a_backlog_survives_moves_that_fail() {
-    let (machine, broker) = Machine::new(|_| ()).await;
+    let (machine, all) = Machine::with_unmoved(80, 4_000).await;
     machine.break_jobs();
-    let all = fill(&broker, "jobs", 40).await;
-    machine.pass(&broker, 20).await;
+    let broker = machine.start().await.unwrap();
     let refused = broker.publish(&name("jobs"), vec![message("more")]).await.unwrap();
     assert!(matches!(refused[0], Err(Fault::Unavailable(_))), "{refused:?}");
     assert!(broker.show(&name("jobs")).await.unwrap().summary.trouble.is_some());
+    // Another queue of the shard goes on, and its events call for snapshots.
+    fill(&broker, "mail", 20).await;
+    assert_eq!(drain(&broker, "mail").await.len(), 20);
+    machine.pass(&broker, 10).await;
     let broker = machine.after_power_cut().await.expect("the backlog is there");
     assert_eq!(drain(&broker, "jobs").await, all, "the backlog");
-}
-
-pub async fn a_lost_ack_leaves_its_message_whole() {
-    let ((machine, broker), jobs) = (without_files().await, name("jobs"));
-    publish(&broker, &jobs, "held").await;
-    let held = vec![receive(&broker, &jobs, 1, SOON).await.remove(0).receipt];
-    // Events go on until their file is full.
-    while crate::common::settle(
-        &broker,
-        &jobs,
-        Verb::Extend(Duration::from_secs(60)),
-        held.clone(),
-        None,
-    )
-    .await
-    .is_ok()
-    {}
-    crate::common::settle(&broker, &jobs, Verb::Ack, held, None).await.unwrap_err();
-    machine.pass(&broker, 20).await;
-    let broker = machine.after_power_cut().await.unwrap();
-    let again = receive(&broker, &jobs, 1, SOON).await;
-    assert_eq!(again.iter().map(text).collect::<Vec<_>>(), ["held"], "the ack was not durable");
 }
 
 /// Waits until so many receives wait for `jobs`.
@@ -204,10 +204,11 @@ pub async fn await_receivers(broker: &Broker, count: u64) {
 pub async fn a_lease_is_never_durable_without_its_message() {
     let failed = [Reached::Nothing, Reached::Everything, Reached::Some(1)]
         .map(|reached| Err(What::FailedSync { errno: 5, reached }));
-    for way in [ShardLog::Never, ShardLog::Auto] {
+    for way in [Journal::Never, Journal::Auto] {
         for fault in failed.into_iter().chain((0..6).map(Ok)) {
             let (machine, broker) = Machine::new(|options| {
-                (options.shard_log, options.answer_max) = (way, Duration::from_secs(3));
+                way.set(&mut options.node);
+                options.answer_max = Duration::from_secs(3);
             })
             .await;
             let jobs = name("jobs");
@@ -222,7 +223,7 @@ pub async fn a_lease_is_never_durable_without_its_message() {
                 }
             });
             await_receivers(&broker, 1).await;
-            let log = if way == ShardLog::Never { "0000000000000001/" } else { "events/01" };
+            let log = if way == Journal::Never { "0000000000000001/" } else { "journal/" };
             match fault {
                 Ok(step) => machine.fs.crash_at(machine.fs.ops() + step),
                 Err(what) => machine.fs.inject(Bad::nth(OpKind::Sync, 0, what).on(log)),

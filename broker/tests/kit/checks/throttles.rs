@@ -45,7 +45,9 @@ pub async fn t1_merged_stamps_never_leave_early() {
 pub async fn t5_a_token_that_is_not_used_is_given_back_once() {
     let scene = Scene::new(&[each(1)], "a1 a2").await;
     events_written(&scene.broker, &scene.queue).await;
-    scene.fs.inject(Fault::nth(OpKind::Write, 0, What::Errno(5)).on("events/01").forever());
+    for log in ["events/01", "journal/"] {
+        scene.fs.inject(Fault::nth(OpKind::Write, 0, What::Errno(5)).on(log).forever());
+    }
     scene.broker.receive(&scene.queue, ask(1, Duration::ZERO)).await.unwrap_err();
     scene.fs.clear_faults();
     while tokio::time::timeout(Duration::from_millis(20), scene.view()).await.is_err() {

@@ -9,7 +9,7 @@ use brokerlab::client::TOKEN;
 use fastrand::Rng;
 use plimsoll::fs::sim::Seeded;
 use plimsoll_broker::http::{HttpOptions, Listener};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions};
 use plimsoll_broker_core::event_loop::EventLoop;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(crate) struct Settings {
     snapshot_bytes: u64,
     recent_max: usize,
     segment_size: u64,
-    shard_log: ShardLog,
+    always_journal: bool,
     shards_used: u8,
 }
 
@@ -53,7 +53,7 @@ impl Settings {
             recent_max: [0, 1 << 20][chance.usize(..2)],
             // Small files, so that a short run fills and frees some.
             segment_size: 256 << 10,
-            shard_log: ShardLog::Auto,
+            always_journal: false,
             shards_used: 8,
         }
     }
@@ -61,17 +61,10 @@ impl Settings {
     /// Draws the bounds that are options of the broker.
     pub(crate) fn draw_bounds(&mut self, chance: &mut Rng) {
         self.segment_size = [64 << 10, 128 << 10, 256 << 10][chance.usize(..3)];
-        // A cluster has no shard log, its scenes need queues with different leaders, and more snapshots would make it slow.
+        // A cluster has no journal, its scenes need queues with different leaders, and more snapshots would make it slow.
         if self.nodes == 1 {
             self.snapshot_bytes = [1, 256, 2 << 10, 64 << 10][chance.usize(..4)];
-            let modes = [
-                ShardLog::Auto,
-                ShardLog::Auto,
-                ShardLog::Always,
-                ShardLog::Always,
-                ShardLog::Never,
-            ];
-            self.shard_log = modes[chance.usize(..modes.len())];
+            self.always_journal = chance.bool();
             self.shards_used = [1, 2, 8][chance.usize(..3)];
         }
     }
@@ -194,7 +187,8 @@ impl Node {
         (options.payload_max, options.snapshot_bytes) = (8 << 10, settings.snapshot_bytes);
         (options.node.segment_size, options.node.recent_max) =
             (settings.segment_size, settings.recent_max);
-        (options.shard_log, options.shards_used) = (settings.shard_log, settings.shards_used);
+        (options.node.always_journal, options.shards_used) =
+            (settings.always_journal, settings.shards_used);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
         options.node.limits.memory.limit = settings.memory_limit.map(plimsoll::limits::Size);
         options.retention = settings.retention;

@@ -73,9 +73,7 @@ fn the_demo_goes_on_without_a_node_and_again_after_its_end() {
 #[test]
 fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     let mut nodes = Nodes::none();
-    // Its messages are still in the log of their shard.
-    let alone =
-        Running::new("--listen 127.0.0.1:0 --set broker.shard_log=always", &nodes.home(1), &[]);
+    let alone = Running::new("--listen 127.0.0.1:0", &nodes.home(1), &[]);
     let url = &alone.urls[0];
     ask(url, "PUT /queue/jobs", "").has(201);
     for text in ["done", "leased", "ready"] {
@@ -234,8 +232,7 @@ fn a_signal_while_a_broker_founds_a_cluster_stops_it_in_order() {
 #[test]
 fn a_broker_that_lacks_files_founds_no_cluster_until_they_are_back() {
     let mut nodes = Nodes::none();
-    let alone =
-        Running::new("--listen 127.0.0.1:0 --set broker.shard_log=never", &nodes.home(1), &[]);
+    let alone = Running::new("--listen 127.0.0.1:0", &nodes.home(1), &[]);
     ask(&alone.urls[0], "PUT /queue/jobs", "").has(201);
     ask(&alone.urls[0], "POST /queue/jobs/messages", "kept").has(201);
     alone.stop();

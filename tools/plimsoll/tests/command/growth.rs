@@ -23,7 +23,9 @@ fn rates(url: &str) -> Value {
 /// The bytes that a change adds to a log, without zeros, as files are prepared with those. A median: one may meet a compaction.
 fn written(data: &Path, log: &str, change: impl Fn(usize)) -> usize {
     let count = || {
-        let files = segments(data, log).into_iter().filter_map(|of| std::fs::read(of).ok());
+        let journal = data.join("journal").exists().then(|| segments(data, "../journal"));
+        let files = segments(data, log).into_iter().chain(journal.into_iter().flatten());
+        let files = files.filter_map(|of| std::fs::read(of).ok());
         let used = |page: &[u8]| {
             if page == [0; 4096] { 0 } else { page.iter().filter(|of| **of > 0).count() }
         };

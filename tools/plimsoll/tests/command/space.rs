@@ -69,31 +69,28 @@ fn work(url: &str) {
 
 #[test]
 fn the_parts_of_a_broker_add_up_while_it_runs_after_a_kill_and_after_a_restart() {
-    for shard_log in ["never", "always"] {
-        let dir = Dir::new();
-        let flags = format!("--listen 127.0.0.1:0 --set broker.shard_log={shard_log}");
-        let data = dir.data();
-        let start = || Running::new(&flags, data.parent().unwrap(), &[]);
-        let broker = start();
-        work(broker.url());
-        assert!(check(&data, Some(broker.url()), 69 * PAYLOAD) > PAYLOAD);
-        drop(broker);
-        assert!(check(&data, None, 69 * PAYLOAD) > PAYLOAD);
+    let dir = Dir::new();
+    let data = dir.data();
+    let start = || Running::new("--listen 127.0.0.1:0", data.parent().unwrap(), &[]);
+    let broker = start();
+    work(broker.url());
+    assert!(check(&data, Some(broker.url()), 69 * PAYLOAD) > PAYLOAD);
+    drop(broker);
+    assert!(check(&data, None, 69 * PAYLOAD) > PAYLOAD);
 
-        let broker = start();
-        check(&data, Some(broker.url()), 69 * PAYLOAD);
-        publish(broker.url(), "jobs", LARGE);
-        std::fs::write(data.join("core"), vec![1; 8 << 20]).unwrap();
-        check(&data, Some(broker.url()), 69 * PAYLOAD + LARGE);
-        broker.stop();
-        std::fs::remove_file(data.join("core")).unwrap();
-        check(&data, None, 69 * PAYLOAD + LARGE);
-        assert!(run("pressure {}", &data).exits(0).text().contains("wait to be freed"));
-        assert_eq!(
-            run("pressure {} --check --json", &data).json()["directories"],
-            Value::Array(vec![])
-        );
-    }
+    let broker = start();
+    check(&data, Some(broker.url()), 69 * PAYLOAD);
+    publish(broker.url(), "jobs", LARGE);
+    std::fs::write(data.join("core"), vec![1; 8 << 20]).unwrap();
+    check(&data, Some(broker.url()), 69 * PAYLOAD + LARGE);
+    broker.stop();
+    std::fs::remove_file(data.join("core")).unwrap();
+    check(&data, None, 69 * PAYLOAD + LARGE);
+    assert!(run("pressure {}", &data).exits(0).text().contains("wait to be freed"));
+    assert_eq!(
+        run("pressure {} --check --json", &data).json()["directories"],
+        Value::Array(vec![])
+    );
 }
 
 #[test]

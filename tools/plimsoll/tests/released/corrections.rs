@@ -33,7 +33,16 @@ pub(crate) const SCHEMAS: &[&str] =
 pub(crate) const COMMAND: &[Corrected] = &[];
 
 /// Of metrics and their labels.
-pub(crate) const METRICS: &[Corrected] = &[];
+pub(crate) const METRICS: &[Corrected] = &[
+    ("plimsoll_shard_log_finished_total", JOURNAL),
+    ("plimsoll_shard_log_finished_total counter", JOURNAL),
+    ("plimsoll_shard_log_moved_total", JOURNAL),
+    ("plimsoll_shard_log_moved_total counter", JOURNAL),
+    ("plimsoll_shard_log_published_total", JOURNAL),
+    ("plimsoll_shard_log_published_total counter", JOURNAL),
+];
+
+const JOURNAL: &str = "the engine's journal replaces the shard log; see plimsoll_journal_bytes";
 
 /// Requires that nothing was lost but what is listed, and that the list has nothing that is there again.
 #[track_caller]

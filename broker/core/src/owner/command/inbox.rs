@@ -24,9 +24,6 @@ pub(crate) struct Tally {
     pub(crate) snapshots: u64,
     /// Deaths that only end the wait in a delay queue of AMQP.
     pub(crate) delays_ended: u64,
-    pub(crate) shared: u64,
-    pub(crate) moved: u64,
-    pub(crate) stubs: u64,
     pub(crate) prefetch_reductions: u64,
 }
 

@@ -186,8 +186,7 @@ impl DeadLetters {
         let Some(runtime) = shard.queues.get(&queue) else { return };
         let stopped = runtime.own_logs().find_map(|(band, log)| Some((band, log.stopped()?)));
         // A log that has failed may hold more than it shows, until it is open again.
-        let in_doubt = shard.unmoved.is_used() && !shard.journal.log().is_healthy();
-        if runtime.ends().is_err() || in_doubt || stopped.is_some() {
+        if runtime.ends().is_err() || stopped.is_some() {
             if let Some((band, why)) = stopped {
                 shard.reopen(queue, band, &why);
             }

@@ -74,11 +74,14 @@ impl Deliveries {
                     let fits =
                         lane.ahead.next == Some(from) || lane.ahead.messages.is_empty() && is_next;
                     if fits {
-                        if planted!("read_skips_ahead") && found.is_empty() && next > from {
-                            skipped = Some((band, next));
-                        }
                         let state = shard.state.queue(queue);
                         let taken = |place| state.is_some_and(|state| state.was_taken(place));
+                        if planted!("read_skips_ahead")
+                            && found.iter().all(|one| taken(one.place))
+                            && next > from
+                        {
+                            skipped = Some((band, next));
+                        }
                         for loaded in found.into_iter().filter(|one| !taken(one.place)) {
                             lane.ahead.push(loaded);
                         }

@@ -166,7 +166,7 @@ pub(crate) fn load(
     if let Some(from) = unfinished.filter(|from| *from > Offset::ZERO) {
         drop_unfinished(&events, from.max(high_water.end_of(&events)))?;
     }
-    let mut unmoved = Unmoved::new(young.is_used());
+    let mut unmoved = Unmoved { is_used: young.is_used, ..Unmoved::default() };
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
     let side_log = store.open(&crate::logs::side(layout.shard), true)?;
     if has_lost_events {

@@ -5,11 +5,9 @@ use super::job::{Chunk, Job, Part, Pick};
 use super::large::first_unwritten;
 use super::overflow::go_on_when_durable;
 use super::shares::Sender;
-use super::sharing::stage_shared;
 use super::stored::Append;
 use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
-use super::write_path::WritePath;
 use super::{Done, Publishes, Sink, follow_ups, groups};
 use crate::api::group::{is_named_job, is_role};
 use crate::api::{
@@ -21,7 +19,7 @@ use crate::message::{self, MessageHead, Reference};
 use crate::owner::command::{Held, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{
-    After, Amount, Lane, LaneState, Mode, NEVER_LARGE, Runtime, Shard, append_fault,
+    Amount, Lane, LaneState, Mode, NEVER_LARGE, Runtime, Shard, append_fault,
 };
 use crate::throttle::check_order;
 use crate::tree::CollectTree;
@@ -274,15 +272,13 @@ impl Publishes {
             {
                 return self.write_parts(shard, job, pick);
             }
-            let is_shared = match self.write_path(shard, deliveries, &job, &picks, &lanes) {
-                WritePath::Own => false,
-                WritePath::Shard => true,
-                path => return self.wait_for_path(shard, job, path, &lanes),
-            };
+            if lanes.iter().any(|(band, ..)| shard.unmoved.holds_up((queue, *band))) {
+                return self.wait_first(job);
+            }
             if uses_job_room {
                 self.count_follow_ups(shard, &job, &picks);
             }
-            match self.stage(shard, deliveries, job, lanes, &picks, is_shared) {
+            match self.stage(shard, deliveries, job, lanes, &picks) {
                 Some(back) => job = back,
                 None => return,
             }
@@ -392,7 +388,6 @@ impl Publishes {
         mut job: Job,
         lanes: Vec<(Band, Log, Permit)>,
         picks: &[(usize, u64)],
-        is_shared: bool,
     ) -> Option<Job> {
         let queue = job.queue;
         let mut next = shard.next_seq(queue);
@@ -431,15 +426,15 @@ impl Publishes {
             part.picks.push(Pick { index, seq: next, headers, reference, content_hash });
             next = Seq(next.0 + 1);
         }
-        let mut chunk = Chunk { job, parts: Vec::with_capacity(parts.len()), at, is_shared };
+        let mut chunk =
+            Chunk { job, parts: Vec::with_capacity(parts.len()), at, is_offered: false };
         let mut appends = Vec::with_capacity(parts.len());
         let parts = parts.into_iter().zip(lanes).filter(|(part, _)| !part.picks.is_empty());
-        for (mut part, (band, log, permit)) in parts {
-            let staged = match is_shared {
-                true => stage_shared(shard, &chunk, &mut part, &log, &permit, &appends),
-                false => log.try_append(&permit, &part.records(&chunk.job.messages)),
-            };
-            match staged {
+        for (part, (band, log, permit)) in parts {
+            if deliveries.is_awaited(shard, queue) && deliveries.leases_staged(shard, queue) {
+                log.expect_dependent_commit();
+            }
+            match log.try_append(&permit, &part.records(&chunk.job.messages)) {
                 Ok(ticket) => appends.push(Append::Staged(ticket)),
                 Err(AppendError::Busy) => appends.push(Append::Waits(log, permit)),
                 // What has no append yet is looked at again when the others are over.
@@ -451,14 +446,6 @@ impl Publishes {
                 Err(AppendError::Permit(PermitError::TooEarly { wait })) => {
                     chunk.job.permits.insert(band, permit);
                     delay(shard, chunk.job, wait);
-                    return None;
-                }
-                // An earlier append has failed. This one waits until the shard is loaded again.
-                Err(error @ (AppendError::WrongOffset { .. } | AppendError::Stopped(_)))
-                    if is_shared =>
-                {
-                    shard.after_journal(After::Lost(error.to_string()));
-                    self.wait_first(chunk.job);
                     return None;
                 }
                 Err(error) => {
@@ -473,7 +460,7 @@ impl Publishes {
             chunk.parts.push(part);
         }
         self.claimed(shard, &chunk, next);
-        self.offer(shard, deliveries, &chunk, &appends);
+        chunk.is_offered = self.offer(shard, deliveries, &chunk, &appends);
         self.append(shard, chunk, appends);
         None
     }

@@ -129,8 +129,8 @@ pub(crate) struct Chunk {
     pub(super) parts: Vec<Part>,
     /// When it was published, as its records say.
     pub(super) at: Stamp,
-    /// It goes to the shard's log.
-    pub(super) is_shared: bool,
+    /// Receivers may lease its messages before they are durable.
+    pub(super) is_offered: bool,
 }
 
 /// What of a chunk is one append.
@@ -294,11 +294,6 @@ impl<T> Flights<T> {
         let bands = bands.fold(0, |all, band| all | 1 << (band.get() % 64));
         self.all.push_back(Flight { number: self.last, bands, back: None });
         self.last
-    }
-
-    /// How many are not back.
-    pub(super) fn away(&self) -> usize {
-        self.all.len() - self.back
     }
 
     /// It is back.

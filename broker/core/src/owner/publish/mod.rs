@@ -15,12 +15,10 @@ mod overflow;
 mod prefix_bytes;
 mod publishing;
 mod shares;
-mod sharing;
 mod stored;
 mod tenants;
 mod unique;
 mod upcoming;
-mod write_path;
 
 pub(super) use admit::full_fault;
 pub(super) use capacity::Stop;
@@ -34,7 +32,6 @@ use crate::api::{ByQueue, Fault, QueueId};
 use idempotency::KeyWaiters;
 use job::Job;
 use publishing::Publishing;
-use sharing::Sharing;
 use std::collections::BTreeSet;
 use stored::PublishDone;
 
@@ -58,7 +55,6 @@ impl<D: deliver::Sink + From<Done>> Sink for D {}
 pub(super) struct Publishes {
     queues: ByQueue<Publishing>,
     key_waiters: KeyWaiters,
-    sharing: Sharing,
     large: large::Line,
     /// Publishes that go on with the next turn.
     woken: Vec<Job>,
@@ -76,15 +72,7 @@ impl Publishes {
 
     /// After the shard was loaded again: what waited still does. All else was answered before.
     pub(super) fn reset(&mut self) {
-        let Self {
-            queues,
-            key_waiters: _,
-            sharing: _,
-            large: _,
-            woken: _,
-            grown: _,
-            stored_bytes: _,
-        } = self;
+        let Self { queues, key_waiters: _, large: _, woken: _, grown: _, stored_bytes: _ } = self;
         queues.values_mut().for_each(Publishing::reset);
     }
 

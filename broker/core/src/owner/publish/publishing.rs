@@ -32,8 +32,6 @@ pub(super) struct Publishing {
     /// So much above the limits on ready messages stays while the queue is paused: all that no publish has added. After a restore, the
     /// messages that consumers held are ready too.
     pub(super) spared: Amount,
-    /// Until then it counts as a queue with large publishes, which gain nothing by the shard's log.
-    pub(super) bulk_until: std::time::Duration,
     /// The limit that refused a publish, until there is room again.
     pub(super) full: Option<&'static str>,
     /// Whose messages fill the queue, while it is at least half full.
@@ -51,11 +49,6 @@ impl Publishing {
         }
         self.waiting.push_back(job);
         None
-    }
-
-    /// How many chunks are waiting for the disk.
-    pub(super) fn in_flight(&self) -> usize {
-        self.flights.away()
     }
 
     /// Messages that are staged, and that the queue's state does not count yet.

@@ -2,7 +2,6 @@
 
 use super::job::{Chunk, Job, Part};
 use super::overflow::go_on_when_durable;
-use super::sharing::{entries, records, staged_shared};
 use super::{Done, Publishes, Sink};
 use crate::api::{Fault, Published, Turn};
 use crate::dedup::DedupEntry;
@@ -47,31 +46,36 @@ pub(crate) enum PublishDone {
 }
 
 impl Publishes {
-    /// Lets receivers lease a chunk's messages at once, if a lease can become durable only together with them, or after them.
+    /// Lets receivers lease a chunk's messages at once, if a lease can become durable only together with them, or after them. Says
+    /// whether the shard must be loaded again if the chunk fails.
     pub(super) fn offer(
         &mut self,
-        shard: &Shard<impl Sink>,
+        shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         chunk: &Chunk,
         appends: &[Append],
-    ) {
+    ) -> bool {
         let (queue, messages) = (chunk.queue(), &chunk.job.messages);
-        let ([part], [Append::Staged(ticket)]) = (&chunk.parts[..], appends) else { return };
-        let first = match ticket {
-            _ if chunk.is_shared => part.first,
-            Ticket::Replicated(_) => ticket.expected_offset(),
-            Ticket::Local(_) if planted!("lease_beside_message") => ticket.expected_offset(),
-            Ticket::Local(_) => return,
-        };
+        let ([part], [Append::Staged(ticket)]) = (&chunk.parts[..], appends) else { return false };
         if part.band.turn() != Turn::Arrival
             || !chunk.job.written.is_empty()
             || !deliveries.is_drained(shard, queue)
             || !deliveries.leases_staged(shard, queue)
         {
-            return;
+            return false;
+        }
+        // In a cluster the lease follows the message in one Raft log.
+        if let Ticket::Local(ticket) = ticket
+            && !planted!("lease_beside_message")
+        {
+            let message = ticket.dependency();
+            if !message.is_journaled() {
+                return false;
+            }
+            shard.journal.depend_on(message);
         }
         let mut total = part.total - part.amount(messages).bytes;
-        let staged = part.picks.iter().zip(first.0..).map(|(pick, offset)| {
+        let staged = part.picks.iter().zip(ticket.expected_offset().0..).map(|(pick, offset)| {
             let message = &messages[pick.index];
             let place = Place { band: part.band, offset: Offset(offset) };
             total += message.size();
@@ -80,6 +84,7 @@ impl Publishes {
         });
         deliveries.offer_staged(queue, staged);
         self.grown.insert(queue);
+        matches!(ticket, Ticket::Local(_))
     }
 
     /// Waits for the appends of a chunk, one for each of its parts.
@@ -90,32 +95,24 @@ impl Publishes {
         appends: Vec<Append>,
     ) {
         let queue = chunk.queue();
-        self.note_departure(shard, &chunk);
+        if chunk.job.written.is_empty() {
+            shard.shared.large.note_small(chunk.at.boot_ms);
+        }
         let Some(publishing) = self.queues.get_mut(&queue) else { return };
         let number = publishing.flights.begin(chunk.parts.iter().map(|part| part.band));
         let waits = appends.iter().any(|append| matches!(append, Append::Waits(..)));
-        let mut at = shard.journal.next();
-        let events = (waits && chunk.is_shared).then(|| shard.journal.log().clone());
         if waits {
             set_busy(shard, &chunk, true);
-        } else if chunk.is_shared {
-            chunk.parts.iter().for_each(|part| staged_shared(shard, &chunk, part));
         }
         shard.spawn(async move {
             let mut staged = Vec::with_capacity(appends.len());
             for (part, append) in chunk.parts.iter().zip(appends) {
-                staged.push(match (append, &events) {
-                    (Append::Staged(ticket), _) => Ok(ticket),
-                    (Append::Waits(_, permit), Some(events)) => {
-                        let entries = entries(&chunk, part);
-                        events.append_at_async(at, permit, &records(&entries)).await
-                    }
-                    (Append::Waits(log, permit), None) => {
-                        let records = part.records(&chunk.job.messages);
-                        log.append_async(permit, &records).await
+                staged.push(match append {
+                    Append::Staged(ticket) => Ok(ticket),
+                    Append::Waits(log, permit) => {
+                        log.append_async(permit, &part.records(&chunk.job.messages)).await
                     }
                 });
-                at = at.plus(part.picks.len() as u64);
             }
             if waits {
                 // Others may go on behind them.
@@ -136,32 +133,19 @@ impl Publishes {
             PublishDone::Staged(number, staged, chunk) => {
                 let queue = chunk.queue();
                 set_busy(shard, &chunk, false);
-                if chunk.is_shared {
-                    let parts =
-                        chunk.parts.iter().zip(&staged).filter(|(_, staged)| staged.is_ok());
-                    parts.for_each(|(part, _)| staged_shared(shard, &chunk, part));
-                    // Events have waited too, and go first.
-                    shard.drive_journal();
-                }
                 shard.spawn(settle(number, staged, chunk));
                 self.advance_waiting(shard, deliveries, queue);
             }
             PublishDone::Settled(number, results, chunk) => {
                 let queue = chunk.queue();
-                self.sharing.in_flight -= 1;
                 let Some(publishing) = self.queues.get_mut(&queue) else {
                     return self.settled(shard, deliveries, results, chunk);
                 };
                 publishing.flights.end(number, (results, chunk));
-                // The next may have waited for this, to take the other way.
-                let is_awaited = publishing.in_flight() == 0 && !publishing.waiting.is_empty();
                 while let Some((results, chunk)) =
                     self.queues.get_mut(&queue).and_then(|of| of.flights.take())
                 {
                     self.settled(shard, deliveries, results, chunk);
-                }
-                if is_awaited {
-                    self.advance_waiting(shard, deliveries, queue);
                 }
             }
         }
@@ -178,7 +162,7 @@ impl Publishes {
         let parts = std::mem::replace(&mut chunk.parts, Vec::with_capacity(results.len()));
         for (mut part, result) in parts.into_iter().zip(results) {
             let stored = match &result {
-                Err(NotStored::Commit(error, _)) if chunk.is_shared => {
+                Err(NotStored::Commit(error, _)) if chunk.is_offered => {
                     shard.after_journal(After::Lost(error.to_string()));
                     None
                 }
@@ -187,15 +171,6 @@ impl Publishes {
                 _ => None,
             };
             let fault = match result {
-                Ok(done) if chunk.is_shared => {
-                    if let Some(lane) = shard.lane(chunk.job.queue, part.band) {
-                        lane.unmoved.lock().confirm(part.first.plus(done.count));
-                    }
-                    shard.stats.shared += done.count;
-                    shard.wrote_entries();
-                    chunk.parts.push(part);
-                    continue;
-                }
                 Ok(done) => {
                     part.first = done.first;
                     chunk.parts.push(part);
@@ -376,9 +351,6 @@ fn set_busy(shard: &mut Shard<impl Sink>, chunk: &Chunk, busy: bool) {
         if let Some(lane) = shard.lane(chunk.queue(), part.band) {
             lane.busy = busy;
         }
-    }
-    if chunk.is_shared {
-        shard.journal.set_busy(busy);
     }
 }
 

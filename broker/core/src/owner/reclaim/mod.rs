@@ -17,12 +17,11 @@ use super::dead::DeadLetters;
 use super::deliver::Deliveries;
 use super::load::{self, Loader};
 use super::publish::{self, Publishes};
-use super::shard::{Shard, report_share};
-use crate::api::{Band, QueueId};
+use super::shard::{LaneId, Shard};
+use crate::api::{Band, Fault, QueueId};
 use crate::dedup::CarriedEntry;
 use dedup_log::{Carried, DedupLog};
 use defer::ToDefer;
-use mover::Mover;
 use relocate::{Copied, Relocation};
 use snapshot::Snapshot;
 use std::time::Duration;
@@ -41,7 +40,7 @@ pub(super) enum Done {
     Pages(Box<pages::Written>),
     Parts(Box<parts::Step>),
     Deferred(QueueId, ToDefer),
-    Moved(Box<mover::Outcome>),
+    Moved(LaneId, Result<(), Fault>),
 }
 
 /// The loop's completion type, as this part needs it.
@@ -57,19 +56,17 @@ pub(super) struct Reclaimer {
     side: Relocation,
     paging: pages::Paging,
     parts: parts::Parts,
-    mover: Mover,
-    /// Bytes of the files that unmoved messages keep, as they were last reported.
-    kept_bytes: u64,
+    is_moving: bool,
 }
 
 impl Reclaimer {
     /// After the shard was loaded again: nothing that was planned counts.
     pub(super) fn reset(&mut self) {
-        let Self { truncation, snapshot, keys, side, paging, parts, mover, kept_bytes: _ } = self;
+        let Self { truncation, snapshot, keys, side, paging, parts, is_moving } = self;
         truncation.reset();
         snapshot.reset();
         keys.reset();
-        (*side, *paging, *parts, *mover) = Default::default();
+        (*side, *paging, *parts, *is_moving) = Default::default();
     }
 
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
@@ -97,7 +94,7 @@ impl Reclaimer {
             Done::Deferred(queue, waiting) => {
                 self.deferred(shard, publishes, deliveries, queue, waiting)
             }
-            Done::Moved(outcome) => self.moved(shard, publishes, deliveries, *outcome),
+            Done::Moved(id, result) => self.moved(shard, publishes, deliveries, id, result),
         }
     }
 
@@ -118,7 +115,6 @@ impl Reclaimer {
         self.free(shard, loader, dead_letters, dirty);
         self.free_emptied(shard, loader, now);
         self.snapshot(shard);
-        shard.unmoved.look_again();
         self.expire_dedup(shard, now);
         self.save_keys(shard, publishes);
         self.relocate(shard, now);
@@ -129,10 +125,5 @@ impl Reclaimer {
     /// The next tick may have something to free.
     pub(super) fn is_under_way(&self) -> bool {
         self.snapshot.is_under_way() || self.truncation.is_sweeping()
-    }
-
-    /// Another node takes the shard over: its files do not count here any more.
-    pub(super) fn withdraw(&mut self, shard: &Shard<impl Sink>) {
-        report_share(&shard.shared.young_bytes, &mut self.kept_bytes, 0);
     }
 }

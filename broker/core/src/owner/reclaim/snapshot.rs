@@ -147,7 +147,8 @@ impl Reclaimer {
         let must_wait = funds.balance.is_disk_full()
             && funds.balance.unclaimed() == 0
             && shard.journal.waits().is_none()
-            && (shard.unmoved.rewriting.is_some() || funds.balance.is_any_writing() && is_ahead());
+            && funds.balance.is_any_writing()
+            && is_ahead();
         snapshot.paused_at = must_wait.then(|| snapshot.paused_at.unwrap_or(now));
         funds.is_paused = snapshot.paused_at.is_some_and(|since| now < since + PAUSE_MAX);
     }
@@ -180,7 +181,7 @@ impl Reclaimer {
         // The space of moved messages comes back even if nothing else happens.
         let frees = since.first().is_some_and(|base| *base <= oldest);
         let moved =
-            shard.unmoved.is_used() && frees && written >= last_bytes * bounds::snapshot_times();
+            shard.unmoved.is_used && frees && written >= last_bytes * bounds::snapshot_times();
         self.snapshot.is_due = match shard.funds.is_any_disk_full() {
             true => frees && self.is_due_on_full_disk(shard),
             false => {
@@ -257,8 +258,9 @@ impl Reclaimer {
         let to = bases.iter().rfind(|base| **base <= begin.min(oldest));
         if let Some(&to) = to.filter(|to| **to > freed && frees_at.is_none()) {
             let mut at = 0;
-            if shard.unmoved.is_used() {
+            if shard.unmoved.is_used {
                 shard.note_oldest();
+                shard.unmoved.is_used = !shard.unmoved.bands.is_empty();
                 at = shard.journal.pushed();
             }
             (self.snapshot.freed, self.snapshot.frees_at) = (to, Some(at));
@@ -306,7 +308,7 @@ impl Reclaimer {
                 _ => None,
             };
             // A start that has this snapshot must know that it needs more.
-            if matches!(entry, Entry::SnapshotEnd { .. }) && shard.unmoved.is_used() {
+            if matches!(entry, Entry::SnapshotEnd { .. }) && shard.unmoved.is_used {
                 shard.note_oldest();
             }
             shard.journal.push_snapshot(entry, then);

@@ -137,7 +137,7 @@ impl<D: Sink> Shard<D> {
     }
 
     /// Entries are durable again: the last failure is over, and the next is met without a pause.
-    pub(crate) fn wrote_entries(&mut self) {
+    fn wrote_entries(&mut self) {
         if self.mode == Mode::Running {
             (self.trouble.pause, self.trouble.failed) = (Duration::ZERO, None);
         }
@@ -153,7 +153,6 @@ impl<D: Sink> Shard<D> {
                 } else if self.mode == Mode::Running {
                     tracing::error!(shard = %self.layout, why, "the event log failed; loading the shard again");
                     self.mode = Mode::Draining;
-                    self.unmoved.give_up_turn();
                     self.stats.reloads += 1;
                     let until = self.time.elapsed() + FAILED_KEPT;
                     self.trouble.failed = Some((why.clone(), until));

@@ -4,11 +4,11 @@
 
 use crate::api::Fault;
 use crate::bounds;
-use crate::event::{Entry, YoungEntry};
+use crate::event::Entry;
 use crate::logs::{Log, Ticket};
 use plimsoll::error::{AppendError, CommitError, Outcome};
-use plimsoll::permit::{Decision, PermitError};
-use plimsoll::{Appended, NewRecord, Offset, WriteClass};
+use plimsoll::permit::{Decision, Permit, PermitError};
+use plimsoll::{Appended, AtomicCommit, Dependency, NewRecord, Offset, WriteClass};
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
@@ -32,8 +32,6 @@ pub(crate) struct Pending {
     bytes: Vec<u8>,
     then: Option<Then>,
     index: u64,
-    /// A message that is rewritten to free its file.
-    is_copy: bool,
 }
 
 /// What became of a batch of entries.
@@ -70,6 +68,10 @@ pub(crate) struct Journal {
     flying: VecDeque<(Offset, Vec<Pending>)>,
     /// The offset behind all that is staged.
     next: Offset,
+    /// The offset of the first entry that was queued.
+    first: Offset,
+    /// Appends that may not be durable yet, each with the number of entries that were queued before it.
+    dependencies: VecDeque<(u64, Dependency)>,
     pushed: u64,
     durable: u64,
     written_bytes: u64,
@@ -88,9 +90,12 @@ pub(crate) fn not_written(why: &dyn fmt::Display) -> Fault {
 
 impl Journal {
     pub(crate) fn new(log: Log, loaded_from: Offset) -> Self {
+        let first = log.tail();
         Self {
             loaded_from,
-            next: log.tail(),
+            next: first,
+            first,
+            dependencies: VecDeque::new(),
             log,
             pending: VecDeque::new(),
             pending_bytes: 0,
@@ -115,20 +120,35 @@ impl Journal {
         self.next
     }
 
-    pub(crate) const fn is_busy(&self) -> bool {
-        self.busy
+    /// The offset of the next entry that is queued.
+    pub(crate) fn end(&self) -> Offset {
+        self.first.plus(self.pushed)
     }
 
-    /// An append of messages waits for the log, or has ended to.
-    pub(crate) const fn set_busy(&mut self, busy: bool) {
-        self.busy = busy;
+    /// No entry that is queued from now on becomes durable without this append to a queue's log.
+    pub(crate) fn depend_on(&mut self, append: Dependency) {
+        self.forget_durable();
+        self.dependencies.push_back((self.pushed, append));
     }
 
-    /// So many messages were staged at [`Journal::next`]. They do not queue behind events, as they depend on none, and they may
-    /// be refused.
-    pub(crate) fn staged_beside(&mut self, count: u64, bytes: u64) {
-        self.next = self.next.plus(count);
-        self.written_bytes += bytes;
+    /// They are all in the engine's journal, and so become durable in order.
+    fn forget_durable(&mut self) {
+        while self.dependencies.pop_front_if(|(_, append)| append.is_durable()).is_some() {}
+    }
+
+    /// Stages a batch behind the appends that it depends on, so that they can share a sync. `None` if it depends on none.
+    fn stage_dependent(
+        &mut self,
+        last: u64,
+        permit: &Permit,
+        records: &[NewRecord<'_>],
+    ) -> Option<Result<Ticket, AppendError>> {
+        self.forget_durable();
+        let earlier = self.dependencies.iter().take_while(|(pushed, _)| *pushed < last);
+        let earlier = Vec::from_iter(earlier.map(|(_, append)| append.clone()));
+        let Log::Local(log) = &self.log else { return None };
+        let commit = || AtomicCommit::new().append_at(log, self.next, records).after(&earlier);
+        (!earlier.is_empty()).then(|| commit().try_stage(permit).map(Ticket::Local))
     }
 
     /// Queues an entry; what it says must be applied to memory in the same step.
@@ -138,20 +158,20 @@ impl Journal {
         if matches!(entry, Entry::Event(_)) {
             self.event_bytes += RECORD_OVERHEAD + bytes.len() as u64;
         }
-        self.push_bytes(bytes, then, matches!(entry, Entry::Young(YoungEntry::Publish { .. })));
+        self.push_bytes(bytes, then);
     }
 
     /// Queues an entry of a snapshot.
     pub(crate) fn push_snapshot(&mut self, entry: Entry, then: Option<Then>) {
-        self.push_bytes(entry.into_bytes(), then, false);
+        self.push_bytes(entry.into_bytes(), then);
     }
 
     #[inline]
-    fn push_bytes(&mut self, bytes: Vec<u8>, then: Option<Then>, is_copy: bool) {
+    fn push_bytes(&mut self, bytes: Vec<u8>, then: Option<Then>) {
         self.pending_bytes += bytes.len();
         self.written_bytes += bytes.len() as u64;
         self.pushed += 1;
-        self.pending.push_back(Pending { bytes, then, index: self.pushed, is_copy });
+        self.pending.push_back(Pending { bytes, then, index: self.pushed });
     }
 
     /// Tells `then` when all that was queued so far is durable; at once if it is.
@@ -218,12 +238,7 @@ impl Journal {
         while !self.busy && !self.pending.is_empty() {
             let batch = self.next_batch();
             let len = batch.iter().map(|entry| entry.bytes.len() as u64).sum();
-            let class = if batch.last().is_some_and(|entry| entry.is_copy) {
-                WriteClass::Recovery
-            } else {
-                WriteClass::Acknowledge
-            };
-            let permit = match self.log.admit(class, len) {
+            let permit = match self.log.admit(WriteClass::Acknowledge, len) {
                 Decision::Admit(permit) | Decision::Delay { permit, .. } => permit,
                 Decision::Refuse(limited) => {
                     tracing::warn!(%limited, "a write to the event log was refused");
@@ -232,7 +247,16 @@ impl Journal {
                 }
             };
             let records: Vec<_> = batch.iter().map(|entry| NewRecord::new(&entry.bytes)).collect();
-            let staged = self.log.try_append_at(self.next, &permit, &records);
+            let last = batch.last().map_or(0, |entry| entry.index);
+            let staged = match self.stage_dependent(last, &permit, &records) {
+                None => self.log.try_append_at(self.next, &permit, &records),
+                Some(staged @ (Ok(_) | Err(AppendError::DependencyFailed))) => staged,
+                // The end of those appends wakes the owner, and the batch then needs no journal.
+                Some(Err(_)) => {
+                    self.put_back(batch);
+                    return After::Nothing;
+                }
+            };
             drop(records);
             match staged {
                 Ok(ticket) => fly(self.staged(ticket, batch)),

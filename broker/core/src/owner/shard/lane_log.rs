@@ -1,4 +1,4 @@
-//! A band as its readers see it: its own log, continued by its unmoved messages in the shard's log.
+//! A band as its readers see it: its own log, continued by what an earlier version has left in the shard's log.
 
 use super::parts::PartsLog;
 use crate::api::Band;
@@ -58,14 +58,16 @@ impl LaneLog {
 
     /// All before this offset is durable, in one log or the other.
     pub(crate) fn durable(&self) -> Offset {
-        let unmoved = self.unmoved.lock().confirmed_end();
-        unmoved.max(self.own.durable())
+        self.unmoved_end().max(self.own.durable())
     }
 
     /// All before this offset is durable or staged.
     pub(crate) fn tail(&self) -> Offset {
-        let unmoved = self.unmoved.lock().end();
-        unmoved.unwrap_or_default().max(self.own.tail())
+        self.unmoved_end().max(self.own.tail())
+    }
+
+    fn unmoved_end(&self) -> Offset {
+        self.unmoved.lock().end().unwrap_or_default()
     }
 
     /// Whether a message is on its way to the disk. It may be leased already, but cannot be read yet.
@@ -77,7 +79,7 @@ impl LaneLog {
     pub(crate) fn read_from(&self, from: Offset) -> Result<LaneReader<'_>, ReadError> {
         let is_unmoved = from >= self.own.durable() && from <= self.tail().max(self.durable());
         let own = if is_unmoved { None } else { Some(self.own.read_from(from)?) };
-        Ok(LaneReader { log: self, position: from, own, shard: EntryReader::new(&self.shard) })
+        Ok(LaneReader { log: self, position: from, own, shard: None })
     }
 
     /// Reads from an offset on, or from behind the gap there that a repair has declared. The reader itself passes over later gaps.
@@ -95,7 +97,8 @@ pub(crate) struct LaneReader<'a> {
     log: &'a LaneLog,
     position: Offset,
     own: Option<Reader>,
-    shard: EntryReader<'a>,
+    /// Of the shard's log. It is quickest in the order of the entries.
+    shard: Option<Reader>,
 }
 
 impl LaneReader<'_> {
@@ -139,7 +142,7 @@ impl LaneReader<'_> {
             if let Some(own) = &mut self.own {
                 let taken = own.next_with(&mut take)?;
                 self.position = own.position();
-                if taken.is_some() || self.position >= self.log.unmoved.lock().confirmed_end() {
+                if taken.is_some() || self.position >= self.log.unmoved_end() {
                     return Ok(taken);
                 }
             }
@@ -157,7 +160,7 @@ impl LaneReader<'_> {
                 continue;
             };
             self.own = None;
-            match self.shard.read(place, &found) {
+            match self.read_unmoved(place, &found) {
                 Ok(Record { offset, millis, headers, payload }) => {
                     self.position = offset.plus(1);
                     return Ok(Some(take(
@@ -172,24 +175,13 @@ impl LaneReader<'_> {
             }
         }
     }
-}
-
-/// Reads unmoved messages from a shard's log. It is quickest in the order of their entries.
-#[derive(Debug)]
-pub(crate) struct EntryReader<'a> {
-    log: &'a Log,
-    reader: Option<Reader>,
-}
-
-impl<'a> EntryReader<'a> {
-    pub(crate) const fn new(log: &'a Log) -> Self {
-        Self { log, reader: None }
-    }
 
     /// The message's record, as its band's log will have it. Blocks.
-    pub(crate) fn read(&mut self, place: Place, slot: &Slot) -> Result<Record, ReadError> {
+    fn read_unmoved(&mut self, place: Place, slot: &Slot) -> Result<Record, ReadError> {
         if slot.is_stub() {
-            return Ok(stub(place, slot));
+            let head = MessageHead { seq: slot.seq(), band: place.band, total: slot.total };
+            let (headers, payload) = (message::stub(&head), Vec::new());
+            return Ok(Record { offset: place.offset, millis: slot.millis, headers, payload });
         }
         // Callers know only the band's offsets.
         let gone = || ReadError::Gone { wanted: place.offset, next: place.offset.plus(1) };
@@ -208,22 +200,15 @@ impl<'a> EntryReader<'a> {
         let is_near = |reader: &Reader| {
             (reader.position()..reader.position().plus(bounds::skip_entries())).contains(&at)
         };
-        let mut reader = match self.reader.take().filter(is_near) {
+        let mut reader = match self.shard.take().filter(is_near) {
             Some(reader) => reader,
-            None => self.log.read_from(at)?,
+            None => self.log.shard.read_from(at)?,
         };
         let entry = reader.scan(|offset, found| match offset < at {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(Entry::decode(found.payload).ok()),
         })?;
-        self.reader = Some(reader);
+        self.shard = Some(reader);
         Ok(entry.flatten())
     }
-}
-
-/// The stub of an unmoved message.
-pub(crate) fn stub(place: Place, slot: &Slot) -> Record {
-    let headers =
-        message::stub(&MessageHead { seq: slot.seq(), band: place.band, total: slot.total });
-    Record { offset: place.offset, millis: slot.millis, headers, payload: Vec::new() }
 }

@@ -84,11 +84,6 @@ pub(crate) fn confirmed_bytes(queue: &crate::state::Queue, band: Band) -> u64 {
     queue.band(band).map_or(0, crate::state::BandState::total)
 }
 
-/// Appends records, each by itself, and waits for the disk. Blocks.
-pub(crate) fn append_all(log: &Log, records: &[Vec<u8>]) -> Result<(), String> {
-    records.iter().try_for_each(|record| append(log, &[NewRecord::new(record)]).map(|_| ()))
-}
-
 /// The same as [`append`] for copies that can wait, if the reserve can pay for them.
 pub(crate) fn append_copy(
     account: &Account,

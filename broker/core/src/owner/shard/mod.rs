@@ -30,11 +30,11 @@ mod watched;
 pub(super) use amount::Amount;
 pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
 pub(super) use journal::{After, JournalDone, Then, not_written};
-pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub};
+pub(super) use lane_log::{LaneLog, LaneReader, SharedUnmoved};
 pub(super) use large::NEVER_LARGE;
 pub(crate) use large::{LargeMessages, check_room, check_size};
 pub use letters::{Exchange, Exchanges};
-pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
+pub(super) use logs::{append, append_copy, append_fault, confirmed_bytes, no_space};
 pub(super) use pages::PagePin;
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};
@@ -44,11 +44,10 @@ pub(super) use read::{
 };
 pub(crate) use registry::{Listed, Registry};
 pub(crate) use reserve::Blocked;
-pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
-pub(crate) use shared::{Layout, MOVERS, Shared};
+pub(crate) use shared::{Layout, Shared};
 pub(super) use side_log::{relocation_event, unwrap_relocated, wrap_page, wrap_relocated};
-pub(super) use unmoved::{LaneId, Source, Unmoved};
+pub(super) use unmoved::{LaneId, Unmoved};
 pub(super) use volume::Volume;
 pub(crate) use volume::VolumeSize;
 pub(super) use watched::{Pass, TICK};
@@ -246,12 +245,7 @@ impl<D: Sink> Shard<D> {
         self.runs = runs::Runs::new(&self.shared.registry.memory);
         self.pages = pages::OpenPages::default();
         self.forget_notices();
-        // An append heals the log. Until then it may hold messages that it does not show.
-        if std::mem::replace(&mut self.unmoved, unmoved).is_used()
-            && !self.journal.log().is_healthy()
-        {
-            self.note_oldest();
-        }
+        self.unmoved = unmoved;
         (self.dedup, self.dedup_log, self.side_log) = (dedup, dedup_log, side_log);
         (self.mode, self.reload_after) = (Mode::Running, None);
         self.dirty.extend(self.queues.keys());

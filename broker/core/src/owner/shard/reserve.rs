@@ -13,8 +13,6 @@ const COUNT_PAUSE: Duration = Duration::from_micros(100);
 const CLAIM_WITHIN: Duration = Duration::from_millis(25);
 /// On a full disk the balance is read again after so many bytes of events.
 const CHECK_BYTES: u64 = 8 << 10;
-/// Events take at most this part of a log whose messages are being rewritten.
-const PINNED_SHARE: u64 = 16;
 
 /// Why a shard refuses workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,16 +82,6 @@ impl<D: Sink> Shard<D> {
         }
         let (files, room, funds) =
             (self.journal.log().segments(), self.journal.log().room(), &mut self.funds);
-        let oldest = self.unmoved.oldest();
-        let first = oldest.map_or(files.len(), |at| {
-            files.partition_point(|file| file.base <= at).saturating_sub(1)
-        });
-        let pinned = files[first..].iter().map(|file| file.capacity);
-        let (all, keys) =
-            (pinned.clone().sum::<u64>(), (self.dedup.len() * crate::dedup::ENTRY_LEN) as u64);
-        let all = all.saturating_sub(room);
-        (funds.needs.pinned, funds.needs.rewrite) =
-            (all / PINNED_SHARE + keys.min(all / 2), pinned.max().unwrap_or(0).min(all));
         funds.needs.taken = files
             .iter()
             .filter(|file| {

@@ -18,8 +18,6 @@ use tokio::sync::Semaphore;
 
 /// Bytes of idempotency keys of all shards of a node.
 pub(crate) const DEDUP_BYTES: usize = 64 << 20;
-/// Shards of one device that move many messages at a time, if that is urgent.
-pub(crate) const MOVERS: u8 = 2;
 
 /// What the owners of one node share.
 #[derive(Debug)]
@@ -36,14 +34,6 @@ pub(crate) struct Shared {
     pub(crate) in_flight: Arc<AtomicU64>,
     pub(crate) in_flight_max: u64,
     pub(crate) snapshot_bytes: u64,
-    pub(crate) shard_log: ShardLog,
-    /// Bytes of the files that unmoved messages keep in all shards of this node, and above how many they are moved.
-    pub(crate) young_bytes: AtomicU64,
-    pub(crate) young_max: u64,
-    /// Large rounds of moving take turns, as each holds its messages in memory.
-    pub(crate) movers: Arc<Semaphore>,
-    /// One shard at a time writes entries again, as that may take most of the reserved files.
-    pub(crate) rewriter: Arc<Semaphore>,
     /// Bytes of idempotency keys of all shards of this node.
     pub(crate) dedup_bytes: AtomicU64,
     pub(crate) registry: Arc<Registry>,
@@ -74,33 +64,6 @@ pub(crate) struct Layout {
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{:02}", self.dir, self.shard)
-    }
-}
-
-/// When publishes go to the log of their queue's shard, where many queues share a sync.
-///
-/// Versions that do not know this setting refuse a data directory in which that has happened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ShardLog {
-    /// While several queues of the shard get small publishes at the same time, or while workers wait for them.
-    #[default]
-    Auto,
-    /// Whenever that is possible: not for messages above 32 KiB, and not while space or memory is short.
-    Always,
-    /// Never: each queue syncs its own log.
-    Never,
-}
-
-impl std::str::FromStr for ShardLog {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
-            "auto" => Ok(Self::Auto),
-            "always" => Ok(Self::Always),
-            "never" => Ok(Self::Never),
-            _ => Err("expected auto, always or never"),
-        }
     }
 }
 

@@ -55,21 +55,6 @@ pub(super) fn write(text: &mut Text, broker: &Broker) {
             "Messages that an on_enqueue script failed on.",
             stats.script_failures,
         ),
-        (
-            "shard_log_published_total",
-            "Messages published to a shard's log, where queues share a sync.",
-            stats.shard_log_published,
-        ),
-        (
-            "shard_log_moved_total",
-            "Messages moved from a shard's log to their queue's, and so written twice.",
-            stats.shard_log_moved,
-        ),
-        (
-            "shard_log_finished_total",
-            "Messages that were finished in a shard's log, and so written once.",
-            stats.shard_log_finished,
-        ),
     ] {
         text.single(name, "counter", help, value);
     }

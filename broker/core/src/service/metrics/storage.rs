@@ -51,6 +51,9 @@ pub(super) fn write(text: &mut Text, service: &Service) {
         );
         text.single("memory_limit_bytes", "gauge", "The memory limit that applies.", memory.limit);
     }
+    let journaled: u64 = broker.nodes().iter().map(|node| node.stats().journal_bytes).sum();
+    let help = "What the journal holds, and the logs' own files may not have yet.";
+    text.single("journal_bytes", "gauge", help, journaled);
     delays(text, broker);
     let name = "publishes_refused_total";
     text.family(name, "counter", "Refused publishes: each message once.");

@@ -72,12 +72,6 @@ impl Pages {
         })
     }
 
-    /// The offset behind the last message that any page has of a lane.
-    pub(crate) fn end_in(&self, band: Band) -> Offset {
-        let ends = self.iter().filter_map(|page| page.from(Place { band, offset: Offset::ZERO }));
-        Offset(ends.map(|offsets| offsets.end().saturating_add(1)).max().unwrap_or(0))
-    }
-
     /// Where the first closed page begins that has messages of a lane from this place on.
     pub(crate) fn first_closed(&self, from: Place) -> Option<Offset> {
         self.closed().filter_map(|page| Some(Offset(*page.from(from)?.start()))).min()

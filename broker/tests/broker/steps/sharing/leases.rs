@@ -1,11 +1,12 @@
 //! A message and its lease in one sync.
 
 use crate::backup::{save, serve};
-use broker_tests::checks::sharing::{self as checks, SOON, await_receivers, drain, fill};
+use broker_tests::checks::sharing::{self as checks, SOON, await_receivers, drain};
+use broker_tests::common::Journal;
 use broker_tests::common::{ack, ask, disk, message, name, on_disk, publish, receive, text};
 use broker_tests::held::HeldDisk;
 use plimsoll_broker_core::api::{Delivered, Fault, NewMessage, QueueSettings, Seq};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use std::sync::Arc;
 use testkit::asynchronous::until;
 use tokio::task::JoinHandle;
@@ -15,11 +16,13 @@ async fn start(settings: QueueSettings) -> (HeldDisk, Broker) {
     let fs = disk(1);
     let held = HeldDisk::new(&fs);
     let (fs, options) = (Arc::new(held.clone()), on_disk(&fs));
-    let options = BrokerOptions { fs: Some(fs), shard_log: ShardLog::Auto, ..options };
+    let options = Journal::Auto.with(BrokerOptions { fs: Some(fs), ..options });
     let broker = Broker::start(options).await.unwrap();
     broker.declare(&name("jobs"), settings, None).await.unwrap();
+    // The engine makes its journal for this.
+    let receiver = waiting_receiver(&broker, 1).await;
     publish(&broker, &name("jobs"), "first").await;
-    drain(&broker, "jobs").await;
+    ack(&broker, &name("jobs"), &receiver.await.unwrap()[0].receipt).await;
     (held, broker)
 }
 
@@ -57,17 +60,17 @@ async fn q1_a_lease_is_never_durable_without_its_message() {
 #[tokio::test]
 async fn a_message_reaches_a_waiting_receiver_with_one_sync() {
     let (disk, broker) = start(QueueSettings::default()).await;
-    let mut fewest = u64::MAX;
+    let mut with_one_sync = 0;
     // Now and then a commit begins a new file, or holds other events.
     for _ in 0..20 {
         let receiver = waiting_receiver(&broker, 1).await;
         let before = disk.syncs();
         publish(&broker, &name("jobs"), "job").await;
         let got = receiver.await.unwrap();
-        fewest = fewest.min(disk.syncs() - before);
+        with_one_sync += u32::from(disk.syncs() - before == 1);
         ack(&broker, &name("jobs"), &got[0].receipt).await;
     }
-    assert_eq!(fewest, 1);
+    assert!(with_one_sync >= 5, "{with_one_sync} of 20");
 }
 
 #[tokio::test]
@@ -109,19 +112,4 @@ async fn readers_do_not_take_a_staged_message_for_lost_and_its_receiver_may_leav
     let got = receive(&broker, &jobs, 1, SOON).await;
     assert_eq!((text(&got[0]), got[0].attempts), ("a", 1));
     assert_eq!(broker.show(&jobs).await.unwrap().summary.trouble, None);
-}
-
-#[tokio::test]
-async fn a_backlog_goes_back_to_the_log_of_its_queue() {
-    let (_, broker) = start(QueueSettings::default()).await;
-    let (jobs, shared) = (name("jobs"), || broker.stats().shard_log_published);
-    let receiver = waiting_receiver(&broker, 1).await;
-    fill(&broker, "jobs", 1).await;
-    receiver.await.unwrap();
-    for _ in 0..12 {
-        broker.publish(&jobs, vec![message("job"); 100]).await.unwrap();
-    }
-    assert_eq!(broker.show(&jobs).await.unwrap().summary.counts.ready, 1_200);
-    assert_eq!(shared(), 1_001);
-    assert_eq!(receive(&broker, &jobs, 1, SOON).await[0].message.seq.0, 3);
 }

@@ -98,31 +98,6 @@ pub fn low_reserve(scale: Scale) -> Result<(), String> {
     })
 }
 
-/// Old events wait behind messages in the shard log. They are freed although no worker writes, and no other snapshot fits.
-pub fn events_behind_messages(scale: Scale) -> Result<(), String> {
-    check_with(3, scale, |run| {
-        run.declare("jobs", json!({ "throttles": routes::throttles("t") }));
-        let message = json!({ "payload": "x".repeat(1_000), "headers": { "customer": "a" } });
-        (0..120).for_each(|_| run.publish("jobs", std::slice::from_ref(&message)));
-        let events = |run: &Run| run.logs("broker/events/01").remove(0);
-        let end = events(run).tail();
-        for nth in 0..18 {
-            let (line, body) = Work::Schedule.request("jobs", nth);
-            run.must(&line, body);
-        }
-        let mut reader = events(run).read_from(end).unwrap();
-        until("a snapshot of the schedules", || {
-            let mut records = std::iter::from_fn(|| reader.next().unwrap());
-            records.any(|record| {
-                matches!(Entry::decode(&record.payload), Ok(Entry::SnapshotEnd { .. }))
-            })
-        });
-        run.lose_reserve(6);
-        until("the files of the messages to be freed", || events(run).head() >= end);
-        assert_eq!(run.count("jobs", "ready"), 120);
-    })
-}
-
 /// Crashes have left parts of snapshots, which take most of the reserve.
 pub fn unfinished_snapshots(scale: Scale) -> Result<(), String> {
     check_with(0, scale, |run| {

@@ -1,7 +1,7 @@
 //! The full-disk test: workers drain a backlog while the disk is held at 0 bytes, whatever features are in use.
 //!
 //! A seed fixes the mix of features, but not the order of the broker's threads. Seed 0 has all of them, at full size, in one shard.
-//! Odd seeds use the shard log.
+//! Odd seeds always use the journal.
 
 mod backlog;
 mod coverage;

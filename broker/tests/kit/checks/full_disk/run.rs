@@ -8,7 +8,7 @@ use plimsoll::clock::Clock as _;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll::{Level, Log, LogName, LogOptions, Node, Size};
-use plimsoll_broker_core::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::{Broker, BrokerOptions};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::BufReader;
@@ -57,7 +57,7 @@ impl Run {
         clock.step_wall(Duration::from_millis(HOUR_MS - clock.unix_millis() % HOUR_MS));
         let mut options = on_disk(&fs);
         options.clock = Some(Arc::<Clock>::clone(&clock));
-        options.shard_log = if seed % 2 == 1 { ShardLog::Always } else { ShardLog::Never };
+        options.node.always_journal = seed % 2 == 1;
         options.shards_used = [1, 2, 8][seed as usize % 3];
         options.receive_max = 128;
         options.node.segment_size = 1 << 20;
@@ -70,7 +70,10 @@ impl Run {
             is_full: false,
             played: BTreeSet::new(),
             seed,
-            mix: vec![format!("{} shards, shard log {:?}", options.shards_used, options.shard_log)],
+            mix: vec![format!(
+                "{} shards, always the journal: {}",
+                options.shards_used, options.node.always_journal
+            )],
             crashes: 0,
             last_request: String::new(),
             admin: runtime.block_on(served.admin()),

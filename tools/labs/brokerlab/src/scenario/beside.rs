@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const BACKLOG: &str = "backlog";
-/// Small enough for the shard's log, so that the backlog has to be moved.
+/// Small enough for the journal.
 const SIZE: usize = 16 << 10;
 const PUBLISHERS: u64 = 64;
-/// Three times the limit for young messages, and two files for each of eight shards.
-const SHARD_LOGS_MAX: u64 = (3 * 64 + 16 * 8) << 20;
+/// Twice the journal's budget, and a file at each end.
+const JOURNAL_MAX: u64 = (2 * 32 + 2 * 8) << 20;
 /// What may stay when all is acknowledged: the last file of each shard and of the backlog, each with the next one.
 const LEFT_MAX: u64 = (16 * 8 + 2 * 64) << 20;
 
@@ -99,6 +99,7 @@ async fn drain(mut client: Client, count: u64) -> anyhow::Result<()> {
 pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     let home = tempfile::tempdir()?;
     let size = |logs: &str| usage(&home.path().join("logs/broker").join(logs)).0;
+    let journal = || usage(&home.path().join("journal")).0;
     let mut server = Server::started(Setup::new(home.path())).await?;
     let (mut client, stop) = (server.client(Wire::H1), Arc::new(AtomicBool::new(false)));
     client.declare(BACKLOG, &settings()).await.done()?;
@@ -121,7 +122,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         {
             done??;
         }
-        most = most.max(size("events"));
+        most = most.max(journal());
     }
     stop.store(true, Ordering::Relaxed);
     let through = busy.join_all().await.into_iter().sum::<anyhow::Result<u64>>()?;
@@ -129,21 +130,9 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         "published",
         format!("{count} to the backlog and {through} beside it, in {:.1?}", begun.elapsed()),
     );
-    let metrics =
-        server.client(Wire::H1).raw(hyper::Method::GET, "/metrics", &[], Bytes::new()).await;
-    let metrics = metrics.map_err(|why| anyhow::anyhow!("{why}"))?.body;
-    for line in String::from_utf8_lossy(&metrics)
-        .lines()
-        .filter(|line| line.starts_with("plimsoll_shard_log_"))
-    {
-        report.line("metric", line);
-    }
     report.line("most memory", Mib(server.memory("VmHWM").unwrap_or(0)));
-    report.line(
-        "shards' logs",
-        format!("{} at most, {} at the kill", Mib(most), Mib(size("events"))),
-    );
-    report.expect(most <= SHARD_LOGS_MAX, "the shards' logs are not bounded");
+    report.line("journal", format!("{} at most, {} at the kill", Mib(most), Mib(journal())));
+    report.expect(most <= JOURNAL_MAX, "the journal is not bounded");
     report.line("start after a kill", Millis(server.restart().await?));
     let mut client = server.client(Wire::H1);
     for queue in (0..args.queues).map(|queue| format!("busy-{queue}")) {

@@ -89,7 +89,10 @@ pub(super) fn open_copy(dir: &Path, to: &Path) -> Result<Node, Failure> {
     let copied = fs::create_dir(to).and_then(|()| {
         // A repair makes its files there.
         fs::create_dir(to.join("spares"))?;
-        ["LAYOUT", "logs"].iter().try_for_each(|name| copy(&dir.join(name), &to.join(name)))
+        // The trash says which of the journal's logs are deleted.
+        let journal = ["journal", "trash"].into_iter().filter(|_| dir.join("journal").is_dir());
+        let mut names = ["LAYOUT", "logs"].into_iter().chain(journal);
+        names.try_for_each(|name| copy(&dir.join(name), &to.join(name)))
     });
     copied.map_err(|error| Failure::io("copy", dir.display(), &error))?;
     mend(to)?;

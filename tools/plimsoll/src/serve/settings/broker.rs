@@ -124,9 +124,6 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
         from.size("broker.snapshot_after", 64 << 10..=1 << 30, Some(broker.snapshot_bytes))?;
     broker.snapshot_bytes = snapshot.unwrap_or(broker.snapshot_bytes);
     broker.results_max = from.size("broker.results_max", 1 << 20..=64 << 30, None)?;
-    let (default, what) = (json!("auto"), "\"auto\", \"always\" or \"never\"");
-    broker.shard_log =
-        from.text("broker.shard_log", default, what, |text| text.parse().ok())?.unwrap_or_default();
     Ok(broker)
 }
 

@@ -26,6 +26,7 @@ struct Lane {
 pub(super) fn read(data: &Path) -> Vec<QueueBalance> {
     let names = Store::open_any_layout(data).and_then(|store| store.names());
     let (Ok(names), false) = (names, broker::is_of_cluster(data)) else { return Vec::new() };
+    let Ok(journal) = view::Journal::read(data) else { return Vec::new() };
     let dir = data.join("logs");
     // Only the first data directory has it.
     let catalogue = read_catalogue(&dir).ok();
@@ -36,7 +37,7 @@ pub(super) fn read(data: &Path) -> Vec<QueueBalance> {
         let Some((id, band)) = logs::parse_queue(name.as_str()) else { continue };
         if catalogue.as_ref().is_none_or(|catalogue| catalogue.get_id(id).is_some()) {
             let lanes = by_shard.entry(logs::shard(id, shards)).or_default().entry(id).or_default();
-            lanes.push(read_lane(&dir.join(name.as_str()), band));
+            lanes.push(read_lane(&journal, &dir.join(name.as_str()), band));
         }
     }
     let mut balances = BTreeMap::new();
@@ -56,8 +57,8 @@ pub(super) fn read(data: &Path) -> Vec<QueueBalance> {
     balances.into_values().collect()
 }
 
-fn read_lane(log: &Path, band: Band) -> Option<Lane> {
-    let view = view::look(log, true).ok().filter(|view| view.damage().is_none())?;
+fn read_lane(journal: &view::Journal, log: &Path, band: Band) -> Option<Lane> {
+    let view = journal.look(log, true).ok().filter(|view| view.damage().is_none())?;
     let declared = view.found().segments.iter().map(|file| file.previous_end..file.base);
     let gaps = std::iter::once(Offset::ZERO..view.head()).chain(declared).collect();
     Some(Lane { band, end: view.tail(), gaps })

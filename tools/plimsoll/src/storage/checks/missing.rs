@@ -17,14 +17,14 @@ pub(crate) fn missing(store: &Store) -> Result<Vec<Finding>, Failure> {
     for name in names.iter().filter(|name| name.as_str().starts_with(ENDS)) {
         read(&logs.join(name.as_str()), &mut known);
     }
-    let mut findings = Vec::new();
+    let (journal, mut findings) = (view::Journal::read(store.dir())?, Vec::new());
     for (name, end) in known {
         let (Ok(log), Some(end)) = (LogName::new(&name), end) else { continue };
         let file = logs.join(&name);
         let found = match names.binary_search(&log) {
             Err(_) => None,
             // What is damaged ends early, and says so itself.
-            Ok(_) => match view::look(&file, true) {
+            Ok(_) => match journal.look(&file, true) {
                 Ok(view) if view.damage().is_none() => Some(extent(&view)),
                 _ => continue,
             },

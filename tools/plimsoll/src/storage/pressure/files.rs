@@ -3,8 +3,7 @@
 use crate::storage::view;
 use plimsoll::Offset;
 use plimsoll::fs::OsFileSystem;
-use plimsoll::inspect::{DiskUsage, LogView};
-use plimsoll::segment::LogWalker;
+use plimsoll::inspect::{DiskUsage, LogReader, LogView};
 use plimsoll_broker_core::api::{QueueSettings, Seq};
 use plimsoll_broker_core::broker::{deduct_finished, without_base};
 use plimsoll_broker_core::event::{Entry, YoungEntry};
@@ -21,7 +20,8 @@ use std::path::Path;
 /// A directory of the engine cannot be listed.
 pub(super) fn read_disk_usage(dir: &Path, reserve: u64) -> io::Result<DiskUsage> {
     let usage = DiskUsage::read(&OsFileSystem, dir, reserve)?;
-    let look = |name: &str| view::look(&dir.join("logs").join(name), true).ok();
+    let journal = view::Journal::read(dir).ok();
+    let look = |name: &str| journal.as_ref()?.look(&dir.join("logs").join(name), true).ok();
     let needed = (0..SHARDS).filter_map(|shard| Some((shard, needed(shard, &usage, &look)?)));
     let needed = Vec::from_iter(needed);
     Ok(deduct_finished(usage, &needed))
@@ -44,7 +44,10 @@ fn needed(shard: u8, usage: &DiskUsage, look: &dyn Fn(&str) -> Option<LogView>) 
             let view = look(stored).filter(|view| view.damage().is_none())?;
             let end = view.end();
             let last = Offset(end.0.saturating_sub(1)).max(view.head());
-            let total = LogWalker::new(view, last).next_with(|found| total(found.headers)).ok()?;
+            let total = LogReader::in_view(view, last)
+                .ok()?
+                .next_with(|found| total(found.headers))
+                .ok()?;
             note(
                 lanes.entry(lane).or_insert((Offset::ZERO, 0)),
                 end.plus(base),
@@ -58,7 +61,7 @@ fn needed(shard: u8, usage: &DiskUsage, look: &dyn Fn(&str) -> Option<LogView>) 
     // Neither the settings nor the time change which messages the events have finished.
     let queues = lanes.keys().map(|(queue, _)| (*queue, QueueSettings::default())).collect();
     let mut replay = Replay::new(queues, Frame { boot: 0, now_ms: 0, wall_ms: 0 });
-    let mut records = LogWalker::new(view, head);
+    let mut records = LogReader::in_view(view, head).ok()?;
     while let Some(entry) = records.next_with(|found| Entry::decode(found.payload)).ok()? {
         let entry = entry.ok()?;
         if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry

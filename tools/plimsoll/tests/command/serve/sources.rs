@@ -98,27 +98,22 @@ fn payloads_and_queues_are_bounded_as_set() {
 
 #[test]
 fn batches_and_waits_are_bounded_as_set() {
-    for way in ["never", "always"] {
-        let dir = Dir::new();
-        let text = format!(
-            "[broker]\npublish_max = 10000\nreceive_max = 128.0\nwait_max = '1h'\nshard_log = '{way}'"
-        );
-        dir.file("s.toml", text.as_bytes());
-        let start =
-            || Running::new("--listen 127.0.0.1:0 --settings {}/s.toml", &dir.path(""), &[]);
-        let broker = start();
-        ask(&broker, "PUT", "queue/jobs", r#"{"lease_ms":3600000,"max_in_flight":1000}"#);
-        let line = "{\"queue\":\"jobs\",\"payload\":\"a\"}\n";
-        let receive = |body| ask(&broker, "POST", "queue/jobs/receive", body);
-        assert!(ask(&broker, "POST", "messages", &line.repeat(10_001)).contains("more than 10000"));
-        ask(&broker, "POST", "messages", &line.repeat(10_000));
-        assert!(receive(r#"{"max":129}"#).contains("1 to 128 "));
-        assert!(receive(r#"{"wait_ms":3600001}"#).contains("0 to 3600000 "));
-        assert_eq!(receive(r#"{"max":128,"wait_ms":61000}"#).matches("\"receipt\"").count(), 128);
-        broker.stop();
-        let shown = ask(&start(), "GET", "queue/jobs", "");
-        assert!(shown.contains(r#""ready":9872,"in_flight":128"#), "{shown}");
-    }
+    let dir = Dir::new();
+    let text = "[broker]\npublish_max = 10000\nreceive_max = 128.0\nwait_max = '1h'";
+    dir.file("s.toml", text.as_bytes());
+    let start = || Running::new("--listen 127.0.0.1:0 --settings {}/s.toml", &dir.path(""), &[]);
+    let broker = start();
+    ask(&broker, "PUT", "queue/jobs", r#"{"lease_ms":3600000,"max_in_flight":1000}"#);
+    let line = "{\"queue\":\"jobs\",\"payload\":\"a\"}\n";
+    let receive = |body| ask(&broker, "POST", "queue/jobs/receive", body);
+    assert!(ask(&broker, "POST", "messages", &line.repeat(10_001)).contains("more than 10000"));
+    ask(&broker, "POST", "messages", &line.repeat(10_000));
+    assert!(receive(r#"{"max":129}"#).contains("1 to 128 "));
+    assert!(receive(r#"{"wait_ms":3600001}"#).contains("0 to 3600000 "));
+    assert_eq!(receive(r#"{"max":128,"wait_ms":61000}"#).matches("\"receipt\"").count(), 128);
+    broker.stop();
+    let shown = ask(&start(), "GET", "queue/jobs", "");
+    assert!(shown.contains(r#""ready":9872,"in_flight":128"#), "{shown}");
 }
 
 #[test]

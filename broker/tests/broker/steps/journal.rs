@@ -1,27 +1,27 @@
-//! Messages are published to their shard's log and moved to their queues' logs, whole or as stubs. Then the shard's log is freed.
+//! Messages and events go to the engine's journal, and from there to their logs' files. Then the journal is freed.
 
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
+use broker_tests::common::Journal;
 use plimsoll::fs::sim::{Fault, OpKind, What};
 use plimsoll_broker_core::api::{NewMessage, QueueSettings, Verb};
-use plimsoll_broker_core::broker::{BrokerOptions, ShardLog};
+use plimsoll_broker_core::broker::BrokerOptions;
 use std::time::Duration;
 
-/// The clock's leap with each look: messages are moved after five minutes.
+/// The clock's leap with each look.
 const STEP: Duration = Duration::from_secs(20);
-/// The log of the shard of `jobs` and `mail`.
-const SHARD: &str = "events/01";
+const JOURNAL: &str = "journal/";
 
-struct Moving {
-    /// The log of `jobs` takes nothing until the crash, so its entries are written again in the shard's log.
+struct Journaled {
+    /// The log of `jobs` takes nothing until the crash, so its records stay in the journal.
     is_stuck: bool,
 }
 
-impl Rule for Moving {
+impl Rule for Journaled {
     const SECOND_CRASH: u64 = 61;
 
     fn set(&self, options: &mut BrokerOptions) {
-        options.shard_log = ShardLog::Always;
+        Journal::Always.set(&mut options.node);
     }
 
     async fn prepare(&self, life: &Life) -> Done {
@@ -46,9 +46,8 @@ impl Rule for Moving {
         life.publish("mail", &names("fair", 2), &fair).await?;
         life.publish("mail", &names("mail", if self.is_stuck { 10 } else { 4 }), &sized(25_000))
             .await?;
-        life.few_files(SHARD, if self.is_stuck { 4 } else { 1 }, STEP).await?;
+        life.few_files(JOURNAL, if self.is_stuck { 4 } else { 1 }, STEP).await?;
         life.settle("jobs", Verb::Ack, &jobs[..1]).await?;
-        // To the queue's own log, and back.
         for (name, bytes) in [("small", 10), ("large", 40_000), ("last", 10)] {
             life.publish("mail", &names(name, 1), &sized(bytes)).await?;
         }
@@ -56,18 +55,16 @@ impl Rule for Moving {
     }
 
     async fn go_on(&self, life: &Life) -> Done {
-        // If its first message failed, the log has healed into a second file and holds only events. These wait for the usual snapshot.
-        let is_unused = life.view("jobs").await?.bytes == 0;
-        life.few_files(SHARD, 1 + usize::from(is_unused), STEP).await
+        life.few_files(JOURNAL, 1, STEP).await
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn q1_moving_loses_nothing_doubles_nothing_and_brings_nothing_back() {
-    holds_at_every_call(&Moving { is_stuck: false }).await;
+async fn q1_the_journal_loses_nothing_doubles_nothing_and_brings_nothing_back() {
+    holds_at_every_call(&Journaled { is_stuck: false }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn q1_messages_that_cannot_be_moved_outlive_the_files_of_their_shard() {
-    holds_at_every_call(&Moving { is_stuck: true }).await;
+async fn q1_messages_that_their_log_does_not_take_outlive_the_files_of_the_journal() {
+    holds_at_every_call(&Journaled { is_stuck: true }).await;
 }
