@@ -74,7 +74,7 @@ impl Shared {
         let _one_at_a_time = self.truncating.lock().unwrap_or_else(PoisonError::into_inner);
         // Held on while files are removed; without it the directory may be another's, and the names another log's.
         let Some(_lock) = self.lock().lock.clone() else { return Ok(()) };
-        if planted::is(Fault::TruncateInAnyOrder) {
+        if planted::is(Fault::TruncateInAnyOrder) && !self.lock().retired.is_empty() {
             return self.give_up_backwards();
         }
         loop {
