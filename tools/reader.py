@@ -10,7 +10,7 @@ PATH is a segment file, the directory of a log, or a data directory. Exit code:
 0 readable (a torn tail included), 1 damage, 2 wrong usage, 3 cannot be read,
 or the log was cut while its records were listed.
 
-Section numbers below are those of storage-format.md. Nothing is ever written,
+Section numbers below are those of storage-format.md and journal-format.md. Nothing is ever written,
 no lock is taken, and no symbolic link inside a data directory is followed.
 """
 
