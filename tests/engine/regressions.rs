@@ -97,7 +97,8 @@ fn random_operations_keep_the_invariants() {
 fn random_operations_notice_planted_faults() {
     use plimsoll::planted::{self, Fault};
     let found = |fault| {
-        (0..200).any(|seed| {
+        // 200 runs with the journal, and 200 without.
+        (0..400).any(|seed| {
             let bytes = random_bytes(seed);
             let run = || planted::with(fault, || operations(&bytes));
             std::panic::catch_unwind(run).is_err()

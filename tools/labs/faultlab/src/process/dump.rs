@@ -19,19 +19,22 @@ const SPARES_MAX: u64 = (4 << 20) + (512 << 10) + 2 * (256 << 10);
 /// If the node does not open or close, or the reader went away, in words.
 pub fn dump(dir: &Path, out: &mut impl Write) -> Result<(), String> {
     let node = Node::open(dir, super::driver::options()).map_err(|error| error.to_string())?;
-    let mut live = BTreeSet::new();
+    let mut logs = Vec::new();
     for (name, log) in node.open_all().map_err(|error| error.to_string())? {
         let name = name.to_string();
         let shown = match log {
-            Ok(log) => records(&name, &log, out).map(|()| {
-                let folder = PathBuf::from("logs").join(&name);
-                live.extend(log.segments().iter().map(|one| folder.join(segment_file(one.base))));
-            }),
+            Ok(log) => records(&name, &log, out).map(|()| logs.push(log)),
             Err(error) => say(out, &Shown::Stopped { log: name, reason: one_line(&error) }),
         };
         shown.map_err(|error| error.to_string())?;
     }
     node.close().map_err(|error| format!("not closed clean: {error}"))?;
+    // Only now, because closing writes the journal's records to their logs' files.
+    let mut live = BTreeSet::new();
+    for log in logs {
+        let folder = PathBuf::from("logs").join(log.name().as_str());
+        live.extend(log.segments().iter().map(|one| folder.join(segment_file(one.base))));
+    }
     files(dir, &live, out).map_err(|error| error.to_string())?;
     say(out, &Shown::Done).and_then(|()| out.flush()).map_err(|error| error.to_string())
 }
