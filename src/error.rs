@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// Damage to bytes that were known durable, with file and position. Never a torn tail, which a crash makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The file.
+    /// The file, or the log's directory if the damage is in the journal.
     pub file: PathBuf,
     /// The first position that is wrong.
     pub position: u64,
@@ -19,9 +19,20 @@ pub struct Damage {
     pub detail: Arc<str>,
 }
 
+impl Damage {
+    /// The position, unless [`Self::file`] is a log's directory.
+    pub(crate) fn byte(&self) -> Option<u64> {
+        let is_segment = self.file.extension().is_some_and(|extension| extension == "seg");
+        (is_segment || self.position > 0).then_some(self.position)
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: damaged at byte {}", self.file.display(), self.position)?;
+        write!(f, "{}: damaged", self.file.display())?;
+        if let Some(byte) = self.byte() {
+            write!(f, " at byte {byte}")?;
+        }
         if let Some(offset) = self.offset {
             write!(f, " (record {offset})")?;
         }

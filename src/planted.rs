@@ -92,6 +92,7 @@ pub enum Fault {
     OffsetsReusedBeforeJournalHeals,
     JournalPassesFile,
     JournalFreedBeforeWriteOut,
+    JournalEndRemovedWithoutSync,
     WrittenRecordsReplayed,
 }
 
@@ -181,6 +182,7 @@ impl Fault {
         Self::OffsetsReusedBeforeJournalHeals,
         Self::JournalPassesFile,
         Self::JournalFreedBeforeWriteOut,
+        Self::JournalEndRemovedWithoutSync,
         Self::WrittenRecordsReplayed,
     ];
 }

@@ -1379,7 +1379,7 @@ class Journal(LogReader):
 
     def __init__(self, root: str) -> None:
         self.root, self.path = root, os.path.join(root, "journal")
-        entries = []
+        entries, self.noted = [], noted_end(root)
         if os.path.lexists(self.path):
             refuse_strangers(kind_of(self.path), self.path)
             entries = load_log(self.path)
@@ -1391,10 +1391,12 @@ class Journal(LogReader):
         self.next = entries[0].named_base if entries else 0
         self.settled = 0            # how many findings came before the last intact entry
         if all(self.guarded(entry.path, lambda: self.judge(entry, True)).kind == "unused" for entry in entries):
-            return                  # empty, whatever its files are called
+            self.next = 0           # empty, whatever its files are called
+            self.skip_to(self.noted)
+            return
         self.check()
         ends_damaged = any(finding.kind == "damage" for finding in self.report.findings[self.settled:])
-        self.skip_to(max([self.next + ends_damaged] + [entry.named_base for entry in self.segments]))
+        self.skip_to(max([self.next + ends_damaged, self.noted] + [entry.named_base for entry in self.segments]))
 
     def read_entry(self, entry: Entry, sealed_at: Optional[int], checking: bool) -> None:
         """Reads one file, and goes on behind damage."""
@@ -1467,7 +1469,18 @@ class Journal(LogReader):
         for start, end in self.unknown:
             declared = any(entry.header.previous_end <= start and end <= entry.header.base for entry in self.segments)
             if end > self.floor and not declared:
-                report.add("damage", self.path, f"entry {start} is damaged, and any log may have lost records")
+                report.add("damage", self.path, f"entry {start} is damaged or missing, and any log may have lost records")
+
+
+def noted_end(root: str) -> int:
+    """Section 12.3: the journal has had all entries before this number."""
+    try:
+        with Segment(os.path.join(root, "JOURNAL_END")) as file:
+            content = file.read(0, 12)
+    except FileNotFoundError:
+        return 0
+    end, crc = int.from_bytes(content[:8], "little"), int.from_bytes(content[8:], "little")
+    return end if len(content) == 12 and crc == zlib.crc32(content[:8]) and end < 2**63 else 0
 
 
 def read_journal(root: str) -> Journal:
@@ -1476,13 +1489,13 @@ def read_journal(root: str) -> Journal:
     for finding in journal.report.findings:
         if finding.kind in ("refused", "unreadable"):
             raise Refused(finding.path, finding.text)
-    return read_journal(root) if journal.report.has("gone") else journal
+    return read_journal(root) if journal.report.has("gone") or noted_end(root) < journal.noted else journal
 
 
 def journal_around(directory: str) -> Optional[Journal]:
     """The journal of the data directory that a log's directory lies in."""
     root, name = os.path.split(os.path.realpath(directory))
-    while name and not (name == "logs" and os.path.lexists(os.path.join(root, "journal")) and is_data_directory(root)):
+    while name and not (name == "logs" and {"journal", "JOURNAL_END"} & set(os.listdir(root)) and is_data_directory(root)):
         root, name = os.path.split(root)
     if name:
         refuse_newer(root)
@@ -1579,7 +1592,7 @@ def report_layout(report, path):
 
 LOG_PART = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]*", re.ASCII)
 KNOWN_NAMES = {"LOCK": "file", "LAYOUT": "file", "logs": "directory", "spares": "directory",
-               "trash": "directory", "quarantine": "directory", "journal": "directory"}
+               "trash": "directory", "quarantine": "directory", "journal": "directory", "JOURNAL_END": "file"}
 
 
 def is_log_name(name):

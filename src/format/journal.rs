@@ -8,6 +8,11 @@ use crate::types::{LogId, LogName, Offset};
 /// The journal's directory, in a data directory.
 pub const DIR: &str = "journal";
 
+/// The file beside it that says how far the journal reaches at least. It shows the loss of the journal's newest files.
+pub const END_FILE: &str = "JOURNAL_END";
+/// Its length: a number and a checksum.
+pub const END_LEN: usize = 12;
+
 /// The fields before the labels.
 const FRONT_LEN: usize = 6;
 /// A label without its name.
@@ -17,6 +22,22 @@ pub const OVERHEAD_MAX: u64 = (FRONT_LEN + 2 * (LABEL_LEN + LogName::LEN_MAX) + 
 
 const CONTINUES: u8 = 1;
 const IS_CONTINUED: u8 = 2;
+
+/// The content of [`END_FILE`] if all entries before this number are durable.
+#[must_use]
+pub fn encode_end(end: u64) -> [u8; END_LEN] {
+    let mut bytes = [0; END_LEN];
+    bytes[..8].copy_from_slice(&end.to_le_bytes());
+    bytes[8..].copy_from_slice(&crc32fast::hash(&end.to_le_bytes()).to_le_bytes());
+    bytes
+}
+
+/// The file is never synced, so a wrong checksum is no damage. It then says 0.
+#[must_use]
+pub fn parse_end(bytes: &[u8; END_LEN]) -> u64 {
+    let end = u64_at(bytes, 0);
+    if encode_end(end) == *bytes && end <= i64::MAX.cast_unsigned() { end } else { 0 }
+}
 
 /// What an entry says of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

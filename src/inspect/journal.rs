@@ -4,15 +4,16 @@ use super::cursor::{Cursor, Next};
 use super::records::records;
 use super::segment::read_header;
 use crate::error::{Damage, DiskContext, DiskError};
-use crate::format::journal::{DIR, Tag};
+use crate::format::journal::{DIR, END_FILE, END_LEN, Tag, parse_end};
 use crate::format::name::parse_segment_file;
 use crate::format::record::HEADER_LEN;
-use crate::fs::FileSystem;
+use crate::fs::{DirEntry, FileSystem};
 use crate::planted::{self, Fault};
 use crate::recovery;
 use crate::recovery::journal::{JournalRecords, Replay};
 use crate::types::{LogId, Offset};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// What reports call the journal. No log can have this name.
@@ -28,6 +29,8 @@ pub struct JournalView {
     vouched: u64,
     /// Damage that may have hit any log.
     pub(crate) damage: Option<Damage>,
+    /// Entries that were durable, and are missing at the journal's end.
+    pub(crate) lost_end: Option<Range<u64>>,
     /// Of each deleted log that has entries: its number in the trash, and that of its newest entry.
     pub(crate) deleted: Vec<(u64, u64)>,
 }
@@ -49,6 +52,22 @@ impl JournalPart {
     }
 }
 
+fn list_if_there(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DirEntry>, DiskError> {
+    match fs.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.disk("list", dir),
+    }
+}
+
+/// The journal has had all entries before this number.
+fn noted_end(fs: &dyn FileSystem, data: &Path) -> Result<u64, DiskError> {
+    let (path, mut bytes) = (data.join(END_FILE), [0; END_LEN]);
+    match fs.open_read(&path).and_then(|file| file.read_at(0, &mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        read => read.disk("read", &path).map(|_| parse_end(&bytes)),
+    }
+}
+
 impl JournalView {
     /// Reads the journal of a data directory. Without a journal the view is empty. Blocks on reads.
     ///
@@ -57,14 +76,14 @@ impl JournalView {
     pub fn read(fs: &dyn FileSystem, data: &Path) -> Result<Self, DiskError> {
         let dir = data.join(DIR);
         let mut view = Self { data: data.to_path_buf(), ..Self::default() };
-        let names = match fs.list(&dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(view),
-            listed => listed.disk("list", &dir)?,
-        };
+        let (noted, names) = (noted_end(fs, data)?, list_if_there(fs, &dir)?);
+        if noted == 0 && names.is_empty() {
+            return Ok(view);
+        }
         let mut files = Vec::new();
-        for entry in names {
+        for entry in &names {
             let Some(base) = parse_segment_file(&entry.name) else { continue };
-            let path = dir.join(entry.name);
+            let path = dir.join(&entry.name);
             let previous_end = match fs.open_read(&path).and_then(|file| read_header(&*file)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 read => match read.disk("read", &path)?.map(|header| header.in_use) {
@@ -97,12 +116,19 @@ impl JournalView {
         if last == Some(Offset(end.number)) && end.bytes > 0 {
             view.replay.skip_to(end.number + 1, false);
         }
+        // A running node may have given up files meanwhile.
+        if end.number < noted && list_if_there(fs, &dir)? == names && noted_end(fs, data)? >= noted
+        {
+            view.lost_end = Some(end.number..noted);
+            view.replay.skip_to(noted, false);
+        }
+        let detail = "entries of the journal are damaged or missing, and any log may have lost \
+                      records: bring its files back, or repair the whole data directory";
         view.damage = view.replay.finish().map(|number| Damage {
-            file: (files.iter().rfind(|(.., base)| base.0 <= number))
-                .map_or(dir, |(path, ..)| path.clone()),
+            file: dir,
             position: 0,
-            offset: Some(Offset(number)),
-            detail: "entries of the journal are damaged, and any log may have lost records".into(),
+            offset: Some(Offset(view.lost_end.as_ref().map_or(number, |lost| lost.start))),
+            detail: detail.into(),
         });
         view.leave_out_deleted(fs)?;
         Ok(view)
@@ -122,8 +148,8 @@ impl JournalView {
         let dir = fs.resolve(dir).ok()?;
         let logs = dir.ancestors().skip(1).filter(|folder| folder.ends_with("logs"));
         let has = |data: &Path, name: &str| fs.metadata(&data.join(name)).is_ok();
-        let data = logs.filter_map(Path::parent).find(|data| has(data, DIR) && has(data, "LOCK"));
-        data.map(Path::to_path_buf)
+        let is_it = |data: &&Path| (has(data, DIR) || has(data, END_FILE)) && has(data, "LOCK");
+        logs.filter_map(Path::parent).find(is_it).map(Path::to_path_buf)
     }
 
     /// Reads up to the entry `end`. The last file ends at the first gap that no later record calls durable.
@@ -170,11 +196,7 @@ impl JournalView {
         if self.replay.logs.is_empty() || planted::is(Fault::DeletedLogReplayed) {
             return Ok(());
         }
-        let trash = self.data.join("trash");
-        let entries = match fs.list(&trash) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            listed => listed.disk("list", &trash)?,
-        };
+        let entries = list_if_there(fs, &self.data.join("trash"))?;
         let number = |name: &Path| u64::from_str_radix(name.file_stem()?.to_str()?, 16).ok();
         let numbers = entries.iter().filter_map(|entry| number(entry.name.as_ref()));
         let numbers = std::collections::BTreeSet::from_iter(numbers);
@@ -201,12 +223,13 @@ impl JournalView {
         if self.replay.logs.is_empty() {
             return None;
         }
+        let shown_as = dir;
         let (dir, logs) = (fs.resolve(dir).ok()?, fs.resolve(&self.data.join("logs")).ok()?);
         let records = self.records_of(dir.strip_prefix(logs).ok()?.to_str()?, id)?;
         if records.list.is_empty() || records.end() < end {
             return None;
         }
-        let (end, damage) = records.continuing(end, &self.data.join(DIR));
+        let (end, damage) = records.continuing(end, shown_as);
         let durable = records.list.iter().take_while(|record| record.at.number < self.vouched);
         // A record is put into the journal only when all before it are durable, or are there too.
         let vouched = records.first.plus(durable.count() as u64).min(end);

@@ -86,6 +86,18 @@ pub struct Gap {
     pub to: Offset,
 }
 
+impl From<&Damage> for Finding {
+    fn from(damage: &Damage) -> Self {
+        Self {
+            outcome: Outcome::Damaged,
+            file: damage.file.clone(),
+            position: damage.byte(),
+            offset: damage.offset,
+            detail: damage.detail.to_string(),
+        }
+    }
+}
+
 /// What the records of a log take in its files, header and padding included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
@@ -204,7 +216,7 @@ impl LogReport {
         match journal {
             Ok(journal) => {
                 report.add_journal(fs, &journal);
-                journal.damage.inspect(|damage| report.say_damage(damage));
+                journal.damage.inspect(|damage| report.say(damage.into()));
             }
             Err(error) => report.say(refused(error.path(), "read", error.io())),
         }
@@ -218,17 +230,7 @@ impl LogReport {
         self.held.bytes += part.bytes_from(self.tail);
         self.journaled = part.end.0 - self.tail.0;
         (self.tail, self.vouched) = (part.end, self.vouched.max(part.vouched));
-        part.damage.inspect(|damage| self.say_damage(damage));
-    }
-
-    fn say_damage(&mut self, damage: &Damage) {
-        self.say(Finding {
-            outcome: Outcome::Damaged,
-            file: damage.file.clone(),
-            position: Some(damage.position),
-            offset: damage.offset,
-            detail: damage.detail.to_string(),
-        });
+        part.damage.inspect(|damage| self.say(damage.into()));
     }
 }
 
@@ -435,7 +437,7 @@ fn judge(look: &Look, report: &mut LogReport) {
         }
     }
     if let Some(damage) = &look.damage {
-        report.say_damage(damage);
+        report.say(damage.into());
     }
 }
 
@@ -474,7 +476,7 @@ fn judge_behind(fs: &dyn FileSystem, first: &Damage, report: &mut LogReport) {
             Verdict::Keep | Verdict::Corrupt(_) | Verdict::Refuse => {}
         }
         if let Some(damage) = file.damage(log) {
-            report.say_damage(&damage);
+            report.say((&damage).into());
         }
     }
 }

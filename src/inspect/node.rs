@@ -77,6 +77,9 @@ impl NodeReport {
             self.say(refused(error.path(), "read", error.io()));
             JournalView::default()
         });
+        if let Some(damage) = journal.damage.as_ref().filter(|_| journal.lost_end.is_some()) {
+            self.say(damage.into());
+        }
         for LogDir { name, path } in logs {
             let mut log = look(&path);
             log.add_journal(fs, &journal);
@@ -173,7 +176,8 @@ pub(super) fn outline(
             continue;
         }
         match (entry.name.to_str(), entry.kind) {
-            (Some("LOCK"), FileKind::File) | (Some(journal::DIR), FileKind::Directory) => {}
+            (Some("LOCK" | journal::END_FILE), FileKind::File)
+            | (Some(journal::DIR), FileKind::Directory) => {}
             (Some("LAYOUT"), FileKind::File) => {
                 let (layout, said) = look_at_layout(fs, &path);
                 report.layout = layout;
@@ -216,7 +220,7 @@ pub(super) fn outline(
 /// What a name of the engine's is to be, and what to say if it is not; `None` for any other name.
 fn expected_kind(entry: &DirEntry) -> Option<(FileKind, &'static str)> {
     match entry.name.to_str()? {
-        "LAYOUT" | "LAYOUT.tmp" | "LOCK" => {
+        "LAYOUT" | "LAYOUT.tmp" | "LOCK" | journal::END_FILE => {
             Some((FileKind::File, "is a directory, expected a file"))
         }
         "logs" | "spares" | "trash" | "quarantine" | journal::DIR => {

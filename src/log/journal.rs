@@ -88,6 +88,8 @@ pub(crate) struct Journal {
     pub(super) idle: Duration,
     pub(super) members: Mutex<Members>,
     pub(super) upkeep: Mutex<()>,
+    /// What was last written to [`END_FILE`](crate::format::journal::END_FILE).
+    pub(super) noted_end: AtomicU64,
     score: AtomicU32,
     is_shared: AtomicBool,
     /// It is healthy and within its budget, on a disk at level ok.
@@ -168,6 +170,7 @@ impl Journal {
             idle,
             members: Mutex::default(),
             upkeep: Mutex::default(),
+            noted_end: AtomicU64::new(0),
             score: AtomicU32::new(0),
             is_shared: AtomicBool::new(sharing == Sharing::Always),
             has_room: AtomicBool::new(false),

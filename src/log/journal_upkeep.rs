@@ -6,13 +6,14 @@ use super::journaled::{Journaled, RETRY};
 use super::stage::Caller;
 use super::state::{State, Status};
 use crate::error::{AppendError, DiskContext, DiskError, OpenError, Stopped};
-use crate::format::journal::{Kind, OVERHEAD_MAX, Tag};
+use crate::format::journal::{END_FILE, Kind, OVERHEAD_MAX, Tag, encode_end};
 use crate::format::name::parse_segment_file;
 use crate::planted::{self, Fault};
 use crate::recovery::journal::{JournalRecords, Position, Replay};
 use crate::recovery::sync_dirs;
 use crate::segment::Reuse;
 use crate::types::{Level, LogName, Offset, WriteClass};
+use std::io::{self, ErrorKind::NotFound};
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -194,6 +195,9 @@ impl Journal {
             return Vec::new();
         }
         drop(self.log.heal_again(self.log.lock()));
+        if let Err(error) = self.note_end() {
+            tracing::debug!(%error, "the journal's end cannot be noted");
+        }
         let look = self.look();
         let Some(mut holders) = self.holders(&look) else { return Vec::new() };
         self.move_stuck(&look, &mut holders);
@@ -214,6 +218,38 @@ impl Journal {
             .filter(|holder| holder.open.is_none())
             .map(|holder| holder.name)
             .collect()
+    }
+
+    /// Writes down how far the durable entries reach. An older number is true as well, so this needs no sync.
+    fn note_end(&self) -> io::Result<()> {
+        let journal = self.log.peek();
+        let (end, is_open) = (journal.durable.0, matches!(journal.status, Status::Open));
+        drop(journal);
+        if is_open && end > self.noted_end.load(Relaxed) {
+            let (fs, path) = (&self.log.fs, self.log.dir.with_file_name(END_FILE));
+            let file = match fs.open_write(&path) {
+                Err(error) if error.kind() == NotFound => fs.create(&path),
+                opened => opened,
+            };
+            file?.write_at(0, &encode_end(end))?;
+            self.noted_end.store(end, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Must be durable before the journal begins again at 0.
+    fn forget_end(&self) -> Result<(), DiskError> {
+        let (fs, path) = (&self.log.fs, self.log.dir.with_file_name(END_FILE));
+        self.noted_end.store(0, Relaxed);
+        match fs.remove_file(&path) {
+            Err(error) if error.kind() == NotFound => {}
+            removed => removed.disk("remove", &path)?,
+        }
+        if planted::is(Fault::JournalEndRemovedWithoutSync) {
+            return Ok(());
+        }
+        let data = path.parent().unwrap_or(&path);
+        fs.sync_dir(data).disk("sync", data)
     }
 
     /// Lets ordinary appends use it, if it has room for them.
@@ -396,7 +432,7 @@ impl Journal {
             let before = Offset(needed.number.saturating_sub(journal.entries.first_number));
             drop(journal);
             if look.is_open && has_files {
-                let freed = self.log.truncate_before(before).map_err(std::io::Error::other);
+                let freed = self.log.truncate_before(before).map_err(io::Error::other);
                 freed.disk("truncate", &self.log.dir)?;
             }
             return Ok(());
@@ -434,6 +470,7 @@ impl Journal {
     fn remove_files(&self) -> Result<(), DiskError> {
         let Shared { fs, source, dir, files, .. } = &*self.log;
         let _no_new_file = self.log.rolling.lock().unwrap_or_else(PoisonError::into_inner);
+        self.forget_end()?;
         self.log.give_back_reserved();
         let mut journal = self.log.lock();
         journal.active = None;

@@ -422,7 +422,7 @@ impl Shared {
             journaled.records.first = journaled.records.first.max(state.durable);
         }
         journaled.written_up_to(state.durable);
-        let (end, damage) = journaled.records.continuing(state.durable, &journal.log.dir);
+        let (end, damage) = journaled.records.continuing(state.durable, &self.dir);
         journaled.confirmed = end;
         match (&state.status, damage) {
             (Status::Open, Some(damage)) => state.status = Status::Stopped(damage.into()),

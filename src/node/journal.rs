@@ -36,6 +36,8 @@ impl Inner {
         if dir.had_journal {
             self.load_journal(dir)?;
             dir.empty_trash(&*self.fs)?;
+        } else if let Some(damage) = JournalView::read(&*self.fs, &dir.path)?.damage {
+            return Err(OpenError::Damaged(damage));
         }
         journal.set_headroom(self.headroom(journal));
         journal.note_room();

@@ -96,10 +96,10 @@ impl JournalRecords {
         self.list.drain(..count).map(|record| record.len()).sum()
     }
 
-    /// How far these records continue files that end at `end`, and the damage that stands there. `journal` is its directory.
-    pub(crate) fn continuing(&self, end: Offset, journal: &Path) -> (Offset, Option<Damage>) {
+    /// How far these records continue files that end at `end`, and the damage that stands there. `log` is the log's directory.
+    pub(crate) fn continuing(&self, end: Offset, log: &Path) -> (Offset, Option<Damage>) {
         let damage = |offset: Offset, detail: String| {
-            let (file, detail) = (journal.to_path_buf(), detail.into());
+            let (file, detail) = (log.to_path_buf(), detail.into());
             (offset, Some(Damage { file, position: 0, offset: Some(offset), detail }))
         };
         if self.list.is_empty() {
@@ -109,7 +109,10 @@ impl JournalRecords {
             let first = self.first;
             return damage(
                 end,
-                format!("the log's files end here, and the journal goes on at {first}"),
+                format!(
+                    "the log's files end here, and the journal goes on at {first}: \
+                         a file of the log or of the journal is missing"
+                ),
             );
         }
         match self.from(end).find(|(_, record)| record.body.is_none()) {

@@ -103,6 +103,9 @@ fn repair_log(
 
 /// What a start would say now.
 fn check(fs: &dyn FileSystem, plan: &LogPlan) -> Result<(), RepairError> {
+    if plan::is_missing_journal(fs, plan) {
+        return Ok(());
+    }
     match recovery::look(fs, &plan.dir)?.damage {
         None => Ok(()),
         Some(damage) => {
@@ -170,7 +173,8 @@ fn act(
             }
             Step::Remove { path } => {
                 fs.remove_file(path).disk("remove", path)?;
-                fs.sync_dir(&plan.dir).disk("sync", &plan.dir)?;
+                let dir = path.parent().unwrap_or(&plan.dir);
+                fs.resolve(dir).and_then(|real| fs.sync_dir(&real)).disk("sync", dir)?;
             }
         }
     }

@@ -79,7 +79,7 @@ pub enum Step {
         /// Its header from now on.
         header: Header,
     },
-    /// Removes a file that was kept in quarantine.
+    /// Removes a file that was kept in quarantine, or the note of an end that the journal has lost.
     Remove {
         /// The file.
         path: PathBuf,

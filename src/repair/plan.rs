@@ -2,7 +2,7 @@
 
 use super::chain::Chain;
 use super::weigh::{Fate, Weighed, weigh};
-use super::{LogPlan, Plan, RepairError, Sizes};
+use super::{LogPlan, Plan, RepairError, Sizes, Step};
 use crate::error::DiskContext;
 use crate::format::layout::{self, LayoutError};
 use crate::format::name::LogName;
@@ -10,7 +10,7 @@ use crate::format::{BLOCK_LEN, journal};
 use crate::fs::FileSystem;
 use crate::inspect::journal::{JOURNAL, JournalView};
 use crate::inspect::tree::find_logs;
-use crate::inspect::{Finding, Outcome};
+use crate::inspect::{Finding, Gap, Outcome};
 use crate::recovery::{Judged, RecoverError, Verdict, judge};
 use crate::types::{LogId, Offset};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(super) fn plan(
 ) -> Result<Plan, RepairError> {
     let (sizes, layout) = read_layout(fs, dir)?;
     let logs = dir.join("logs");
-    let mut names = Vec::new();
+    let (mut names, journal) = (Vec::new(), &JournalView::read(fs, dir)?);
     match log {
         Some(log) => {
             let path = log.dir(&logs);
@@ -54,12 +54,10 @@ pub(super) fn plan(
                 return Err(RepairError::Unreadable(finding));
             }
             names.extend(found.into_iter().map(|log| (log.name, log.path)));
-            let journal = dir.join(journal::DIR);
-            names.extend(fs.metadata(&journal).is_ok().then(|| (JOURNAL.to_owned(), journal)));
+            names.push((JOURNAL.to_owned(), dir.join(journal::DIR)));
         }
     }
     let mut plan = Plan { layout, logs: Vec::new() };
-    let journal = &JournalView::read(fs, dir)?;
     for (name, path) in names {
         let log = plan_log(fs, name, &path, Known { sizes, journal })?;
         if !log.steps.is_empty() || log.refused.is_some() {
@@ -115,11 +113,35 @@ pub(super) fn plan_log(
     fs: &dyn FileSystem,
     log: String,
     dir: &Path,
-    Known { sizes, journal }: Known<'_>,
+    known: Known<'_>,
 ) -> Result<LogPlan, RepairError> {
     let (damage, lost, steps) = (Vec::new(), Vec::new(), Vec::new());
     let dir = dir.to_path_buf();
     let mut plan = LogPlan { log, dir, damage, lost, steps, refused: None, id: None };
+    if !is_missing_journal(fs, &plan) {
+        plan = plan_files(fs, plan, known)?;
+    }
+    // Last, because a repair of its files may declare these entries lost.
+    if let Some(lost) = known.journal.lost_end.as_ref().filter(|_| plan.log == JOURNAL)
+        && plan.steps.is_empty()
+    {
+        plan.damage.extend(known.journal.damage.as_ref().map(Finding::from));
+        plan.lost.push(Gap { from: Offset(lost.start), to: Offset(lost.end) });
+        plan.steps.push(Step::Remove { path: plan.dir.with_file_name(journal::END_FILE) });
+    }
+    Ok(plan)
+}
+
+pub(super) fn is_missing_journal(fs: &dyn FileSystem, plan: &LogPlan) -> bool {
+    plan.log == JOURNAL
+        && fs.metadata(&plan.dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+fn plan_files(
+    fs: &dyn FileSystem,
+    mut plan: LogPlan,
+    Known { sizes, journal }: Known<'_>,
+) -> Result<LogPlan, RepairError> {
     let (files, id) = match judge_by_most(fs, &plan.dir) {
         Ok(judged) => judged,
         Err(

@@ -8,7 +8,9 @@ use plimsoll::fs::sim::NothingPersisted;
 use plimsoll::inspect::{self, LogReader, Outcome};
 use plimsoll::permit::Decision;
 use plimsoll::{AtomicCommit, Level, Ticket};
+use std::path::Path;
 use std::pin::pin;
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
@@ -74,6 +76,39 @@ fn a_reader_is_told_if_damage_to_the_journal_may_have_hit_its_log() {
     let end = std::iter::from_fn(|| reader.next().transpose()).find_map(Result::err);
     assert!(matches!(end, Some(ReadError::Damaged(_))), "{end:?}");
     assert!(matches!(on(&fs).without_threads().open(), Err(OpenError::Damaged(_))));
+}
+
+#[test]
+fn a_journal_that_has_lost_its_end_stops_the_start_until_a_repair() {
+    let (dir, file) = (Path::new("/data/journal"), format!("/data/journal/{:020}.seg", 0));
+    let file = Path::new(&file);
+    let losses: [&dyn Fn(&dyn FileSystem) -> std::io::Result<()>; 5] = [
+        &|files| files.remove_file(file),
+        &|files| files.remove_file(file).and_then(|()| files.remove_dir(dir)),
+        &|files| files.open_write(file)?.set_len(12_288),
+        &|files| files.open_write(file)?.write_at(0, &[0; 64 << 10]),
+        &|files| files.open_write(file)?.write_at(12_288, &[0; 52 << 10]),
+    ];
+    for (nth, lose) in losses.into_iter().enumerate() {
+        let (fs, clock, node) = simulated();
+        let logs = many(&node, 40);
+        (0..4).for_each(|_| round(&logs, b"record"));
+        clock.advance(Duration::from_secs(1));
+        while node.step() {}
+        fs.process_death();
+        let files: Arc<dyn FileSystem> = Arc::new(fs.process());
+        lose(&*files).unwrap();
+
+        let report = inspect::verify(Arc::clone(&files), "/data".as_ref(), &|| (), &mut |_| ());
+        assert_eq!(report.outcome, Outcome::Damaged, "{nth}");
+        for _ in 0..2 {
+            let opened = on(&fs).without_threads().open();
+            assert!(matches!(opened, Err(OpenError::Damaged(_))), "{nth}");
+        }
+        plimsoll::repair::repair(&*files, &*clock, "/data".as_ref(), None).unwrap();
+        let node = on(&fs).without_threads().open().unwrap();
+        round(&many(&node, 40), b"again");
+    }
 }
 
 #[test]

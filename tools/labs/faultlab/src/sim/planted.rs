@@ -258,6 +258,8 @@ planted! {
     planted_offsets_reused_before_journal_heals_is_caught: OffsetsReusedBeforeJournalHeals,
         By::Plan("journal_heal");
     planted_journal_passes_file_is_caught: JournalPassesFile, By::Plan("journal_and_file_in_turn");
+    planted_journal_end_removed_without_sync_is_caught: JournalEndRemovedWithoutSync,
+        By::Plan("journal_recovery");
     planted_journal_freed_before_write_out_is_caught: JournalFreedBeforeWriteOut,
         By::Plan("journal_freed");
     planted_written_records_replayed_is_caught: WrittenRecordsReplayed, By::Plan("journal_recovery");

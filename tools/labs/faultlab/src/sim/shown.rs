@@ -96,7 +96,12 @@ impl World {
         let spares = format!("{DATA}/spares/");
         let (spares, mut found): (Vec<String>, Vec<String>) =
             found.into_iter().partition(|path| path.starts_with(&spares));
-        found.retain(|path| !path.starts_with(&format!("{DATA}/journal/")));
+        let journal = format!("{DATA}/journal/");
+        // The note of the journal's end belongs to its files.
+        if found.iter().any(|path| path.starts_with(&journal)) {
+            let end = format!("{DATA}/{}", plimsoll::format::journal::END_FILE);
+            found.retain(|path| !path.starts_with(&journal) && *path != end);
+        }
         if self.full() {
             // What a full disk lets nobody rename is emptied later.
             let trash = format!("{DATA}/trash/");

@@ -5,6 +5,7 @@ use crate::storage::store;
 use plimsoll::clock::SystemClock;
 use plimsoll::format::checkpoint::Checkpoint;
 use plimsoll::format::header::Header;
+use plimsoll::format::journal::END_FILE;
 use plimsoll::format::{BLOCK_LEN, CHECKPOINT_POSITION};
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::inspect::{self, Item};
@@ -91,7 +92,8 @@ pub(super) fn open_copy(dir: &Path, to: &Path) -> Result<Node, Failure> {
         fs::create_dir(to.join("spares"))?;
         // The trash says which of the journal's logs are deleted.
         let journal = ["journal", "trash"].into_iter().filter(|_| dir.join("journal").is_dir());
-        let mut names = ["LAYOUT", "logs"].into_iter().chain(journal);
+        let end = [END_FILE].into_iter().filter(|name| dir.join(name).is_file());
+        let mut names = ["LAYOUT", "logs"].into_iter().chain(journal).chain(end);
         names.try_for_each(|name| copy(&dir.join(name), &to.join(name)))
     });
     copied.map_err(|error| Failure::io("copy", dir.display(), &error))?;
