@@ -82,7 +82,8 @@ fn a_reader_is_told_if_damage_to_the_journal_may_have_hit_its_log() {
 fn a_journal_that_has_lost_its_end_stops_the_start_until_a_repair() {
     let (dir, file) = (Path::new("/data/journal"), format!("/data/journal/{:020}.seg", 0));
     let file = Path::new(&file);
-    let losses: [&dyn Fn(&dyn FileSystem) -> std::io::Result<()>; 5] = [
+    type Loss<'a> = &'a dyn Fn(&dyn FileSystem) -> std::io::Result<()>;
+    let losses: [Loss<'_>; 5] = [
         &|files| files.remove_file(file),
         &|files| files.remove_file(file).and_then(|()| files.remove_dir(dir)),
         &|files| files.open_write(file)?.set_len(12_288),
