@@ -58,10 +58,13 @@ class Case(unittest.TestCase):
     def flags(self):
         return ["--amqp", f"127.0.0.1:{self.port}"]
 
-    def restart(self, how=signal.SIGKILL):
+    def stop(self, how=signal.SIGKILL):
         self.broker.program.process.send_signal(how)
         self.assertEqual(self.broker.program.exit_code(), -how if how == signal.SIGKILL else 0)
         self.broker.program.close()
+
+    def restart(self, how=signal.SIGKILL):
+        self.stop(how)
         self.broker.start()
 
     def mount(self, data, size):
@@ -72,8 +75,10 @@ class Case(unittest.TestCase):
         self.addCleanup(subprocess.run, ["umount", "--lazy", data], check=True)
 
     def use_small_disk(self):
+        # A running broker would write its next file to the new disk.
+        self.stop()
         self.mount(self.broker.directory / "data", "64m")
-        self.restart()
+        self.broker.start()
         # The broker fills its reserve in the background.
         until(self.has_reserve)
 

@@ -309,7 +309,6 @@ async fn q7_a_queue_that_cannot_be_written_says_so_until_it_can() {
             fs.inject(Bad::nth(*kind, 0, What::Errno(5)).on(part).forever());
         }
         for _ in 0..5 {
-            // Too large for the shard's log.
             let refused =
                 broker.publish(&jobs, vec![message(&"x".repeat(33_000))]).await.unwrap().remove(0);
             assert!(refused.is_err(), "{refused:?}");

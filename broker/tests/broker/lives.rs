@@ -97,7 +97,7 @@ async fn publisher(
             Some(text) => vec![text],
             None => (0..=chance.u64(..3))
                 .map(|part| {
-                    // A shard's log takes no large one, so the queue changes its way.
+                    // The journal takes no large one, so the queue changes its way.
                     let len = if chance.u64(..40) == 0 { 33_000 } else { chance.u64(..3_000) };
                     let pad = "x".repeat(usize::try_from(len).unwrap());
                     let kind = match chance.u64(..8) {

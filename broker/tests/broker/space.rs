@@ -125,7 +125,7 @@ async fn a_shard_that_fails_again_and_again_is_loaded_with_pauses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn marks_that_find_no_space_are_tried_again_with_pauses() {
     let fs = disk(5);
-    let broker = Broker::start(options(&fs)).await.unwrap();
+    let broker = Broker::start(common::Journal::Never.with(options(&fs))).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
     // More than a file holds.
@@ -133,8 +133,9 @@ async fn marks_that_find_no_space_are_tried_again_with_pauses() {
         let keyed = NewMessage { key: Some(at.to_string()), ..message(&"x".repeat(4_000)) };
         broker.publish(&jobs, vec![keyed]).await.unwrap();
     }
-    // Too large for the shard's log, so that all are in the queue's.
-    publish(&broker, &jobs, &"x".repeat(33_000)).await;
+    // The event log gets its file.
+    let first = receive(&broker, &jobs, 1, Duration::ZERO).await;
+    assert_eq!(ack(&broker, &jobs, &first[0].receipt).await, Settled::Done);
     fs.inject(Bad::nth(OpKind::Create, 0, What::Errno(28)).forever());
     fs.record(true);
     loop {

@@ -90,7 +90,7 @@ async fn each_repeat_starts_the_delay_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_whose_deletion_was_lost_is_completed_by_the_next_start() {
-    // In the shard's log, the message would be lost with the deletion.
+    // In the journal, the message would be lost with the deletion.
     let own_logs = |options: &mut BrokerOptions| Journal::Never.set(&mut options.node);
     let mut scene = unique_on(json!({ "when_duplicate": "replace" }), own_logs).await;
     scene.publish("a1 b1").await;

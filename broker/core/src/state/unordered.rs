@@ -174,7 +174,7 @@ impl Queue {
     pub(crate) fn restore_waiting(&mut self, band: Band, mut found: Vec<Waiting>) {
         let (mut next, end) =
             self.band(band).map_or_else(Default::default, |of| (of.cursor, of.end));
-        // A publish through the shard's log may have been confirmed since the log was read.
+        // A publish may have been confirmed since the log was read.
         if let Some(known) = self.unordered.get(&band) {
             let due = known.due.iter().map(|at| Waiting::new(Offset(*at), 0, 0));
             let mut newer = Vec::from_iter(known.waiting.iter().map(|one| one.0).chain(due));

@@ -49,7 +49,6 @@ impl Rule for Tidying {
         life.declare("jobs", no_backoff()).await?;
         life.publish("jobs", &names("few", 2), &sized(100)).await?;
         life.publish("jobs", &names("large", 3), &sized(22_000)).await?;
-        // Too large for the shard's log. From there they could move as stubs, and leave nothing to free.
         life.publish("jobs", &names("many", 26), &sized(33_000)).await?;
         life.receive("jobs", 31, LONG).await?;
         life.settle("jobs", Verb::Ack, &names("many", 26)).await?;

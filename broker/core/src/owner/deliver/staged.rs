@@ -1,6 +1,6 @@
 //! Leases for messages that are still on their way to the disk, so that a message and its lease share one sync.
 //!
-//! The lease is written behind the message: in the shard's log, or in a cluster's Raft log. So a durable lease proves a durable message,
+//! The lease is written behind the message: in the engine's journal, or in a cluster's Raft log. So a durable lease proves a durable message,
 //! and if the message fails, its lease fails too. Such a message enters the state only with its lease, so it is never ready before it is durable.
 
 use super::choose::{Chosen, Plan};
