@@ -94,6 +94,10 @@ pub enum Fault {
     JournalFreedBeforeWriteOut,
     JournalEndRemovedWithoutSync,
     WrittenRecordsReplayed,
+    SkippedBeforeHeadIsDurable,
+    SkippedFilesStay,
+    FirstFileNamedBeforeHeader,
+    HeadNotMoved,
 }
 
 impl Fault {
@@ -184,6 +188,10 @@ impl Fault {
         Self::JournalFreedBeforeWriteOut,
         Self::JournalEndRemovedWithoutSync,
         Self::WrittenRecordsReplayed,
+        Self::SkippedBeforeHeadIsDurable,
+        Self::SkippedFilesStay,
+        Self::FirstFileNamedBeforeHeader,
+        Self::HeadNotMoved,
     ];
 }
 

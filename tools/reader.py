@@ -61,7 +61,7 @@ SPARE, IN_USE = 1, 2
 STATES = {1: "spare", 2: "in use"}
 CLASSES = {1: "tiny", 2: "small", 3: "main"}
 ORIGINS = {0: "none", 1: "roll", 2: "heal", 3: "repair"}
-RECORD, CUT, LOST = 1, 2, 3         # section 12.1: a label's kinds and flags
+RECORD, CUT, LOST, HEAD = 1, 2, 3, 4    # section 12.1: a label's kinds and flags
 CONTINUES, UNFINISHED = 1, 2
 
 CHUNK = 1 << 20                     # bytes read at a time
@@ -1355,7 +1355,7 @@ def parse_labels(octets: memoryview) -> list[Label]:
         kind, flags, length, offset, tag = LABEL_FIELDS.unpack_from(octets)
         end = LABEL_FIELDS.size + length
         name = as_text(octets[LABEL_FIELDS.size:end])
-        if (kind not in (RECORD, CUT, LOST) or flags > CONTINUES | UNFINISHED or name is None
+        if (kind not in (RECORD, CUT, LOST, HEAD) or flags > CONTINUES | UNFINISHED or name is None
                 or end > len(octets) or offset > (0 if kind == CUT else ALL_ONES - 2)):
             return []
         labels.append(Label(kind, flags, offset, tag, name))
@@ -1385,6 +1385,7 @@ class Journal(LogReader):
             entries = load_log(self.path)
         super().__init__(entries, Report(io.BytesIO()))
         self.lists = {}             # name: (tag, offsets, {offset: (number, Record, or None if lost)})
+        self.heads = {}             # name: (tag, offset) of its newest head entry
         self.commit = []            # (label, number, record) of the unfinished one
         self.unknown = []           # [start, end) of the numbers of entries whose logs are unknown
         self.floor = 0              # the highest number - needed
@@ -1443,8 +1444,12 @@ class Journal(LogReader):
     def finish(self) -> None:
         """Rules 2 and 3 of section 12.2. An offset that a list's range has and its records lack is lost."""
         for label, number, record in self.commit:
+            if label.kind == HEAD:
+                self.heads[label.name] = label.tag, label.offset
+                continue
             tag, offsets, records = self.lists.pop(label.name, (None, None, None))
             if label.kind == CUT:
+                self.heads.pop(label.name, None)
                 continue
             unknown = min(65_536, sum(end - start for start, end in self.unknown)) if records else 0
             if tag != label.tag or not offsets.start <= label.offset <= offsets.stop + unknown:
@@ -1453,16 +1458,19 @@ class Journal(LogReader):
             self.lists[label.name] = label.tag, range(offsets.start, max(offsets.stop, label.offset + 1)), records
         self.commit = []
 
-    def list_of(self, directory: str, entries: list[Entry]) -> dict[int, Optional[Record]]:
-        """Rules 4 and 5 of section 12.2: a log's records by offset, in order; their base is 0."""
+    def list_of(self, directory: str, entries: list[Entry]) -> tuple[dict[int, Optional[Record]], int]:
+        """Rules 4 to 6 of section 12.2: a log's records by offset, in order, with base 0; and its head, or 0 if its files have that."""
         name = os.path.relpath(os.path.realpath(directory), os.path.realpath(os.path.join(self.root, "logs")))
         tag, _, records = self.lists.get(name, (0, None, {}))
         own = next((LE64.unpack_from(entry.header.log_id)[0] for entry in entries if entry.is_segment), tag)
         trash = os.path.join(self.root, "trash", f"{tag ^ zlib.crc32(os.fsencode(name)):016x}")
         if own != tag or os.path.lexists(trash) or os.path.lexists(trash + ".moving"):
-            return {}
+            return {}, 0
         first = min((offset for offset in records if records[offset][0] >= self.floor), default=ALL_ONES)
-        return {offset: records[offset][1] for offset in sorted(records) if offset >= first}
+        head_tag, head = self.heads.get(name, (tag, 0))
+        if head_tag != tag or not first <= head <= max(records) or not ends_before(entries, head):
+            head = 0
+        return {offset: records[offset][1] for offset in sorted(records) if offset >= max(first, head)}, head
 
     def report_unknown(self, report: Report) -> None:
         """Section 12.3: what concerns every log of the directory."""
@@ -1470,6 +1478,13 @@ class Journal(LogReader):
             declared = any(entry.header.previous_end <= start and end <= entry.header.base for entry in self.segments)
             if end > self.floor and not declared:
                 report.add("damage", self.path, f"entry {start} is damaged or missing, and any log may have lost records")
+
+
+def ends_before(entries: list[Entry], offset: int) -> bool:
+    """Whether a log's files are whole, and end before the offset."""
+    reader = LogReader(entries if offset else [], Report(io.BytesIO()))
+    reader.read()
+    return reader.reached < offset and not reader.report.has("damage", "refused", "unreadable")
 
 
 def noted_end(root: str) -> int:
@@ -1502,9 +1517,20 @@ def journal_around(directory: str) -> Optional[Journal]:
     return read_journal(root) if name else None
 
 
-def continue_log(reader: LogReader, directory: str, listed: dict[int, Optional[Record]]) -> None:
+def with_journal(journal: Optional[Journal], directory: str,
+                 entries: list[Entry]) -> tuple[list[Entry], dict[int, Optional[Record]], int]:
+    """Section 12.2: the files that are part of a log, its records in the journal, and its head if only the journal has that."""
+    listed, head = journal.list_of(directory, entries) if journal else ({}, 0)
+    if journal and not entries and min(listed, default=0) > head:
+        # A running node may have given up the log's files since the journal was read.
+        listed, head = read_journal(journal.root).list_of(directory, entries)
+    return [] if head else entries, listed, head
+
+
+def continue_log(reader: LogReader, directory: str, listed: dict[int, Optional[Record]], head: int) -> None:
     """Section 12.2: what only the journal has, if the reader has come to the end of the log's files."""
-    report, end = reader.report, reader.reached
+    report, start = reader.report, head or reader.reached
+    end = start
     if any(kind in ("damage", "refused", "unreadable", "changed") or (kind == "gone" and path == reader.entries[-1].path)
            for kind, path, _, _ in report.findings[reader.earlier:]):
         return
@@ -1512,8 +1538,8 @@ def continue_log(reader: LogReader, directory: str, listed: dict[int, Optional[R
         if reader.take:
             reader.take(0, listed[end])
         end += 1
-    if end > reader.reached:
-        report.add("journal", directory, f"{counted(end - reader.reached, 'record')} [{reader.reached}, {end}) only in the journal")
+    if end > start:
+        report.add("journal", directory, f"{counted(end - start, 'record')} [{start}, {end}) only in the journal")
     if max(listed, default=-1) >= end:
         report.add("damage", directory, f"the record at offset {end} is lost: neither the files nor the journal have it")
 
@@ -1692,12 +1718,12 @@ def check_log(directory, report, journal):
     except OSError as error:
         report.add("unreadable", error.filename or directory, describe_error(error))
         return
-    listed = journal.list_of(directory, entries) if journal else {}
+    entries, listed, head = with_journal(journal, directory, entries)
     if not entries and not listed:
         report.add("clean", directory, "a log without records, or only on the way to another")
     reader = LogReader(entries, report)
     reader.check()
-    continue_log(reader, directory, listed)
+    continue_log(reader, directory, listed, head)
 
 
 def check_spares(directory, report):
@@ -1847,11 +1873,10 @@ def command_records(options, out, err):
         check_single(report, target.path, take)
     else:
         journal = journal_around(target.path)
-        entries = load_log(target.path)
-        listed = journal.list_of(target.path, entries) if journal else {}
+        entries, listed, head = with_journal(journal, target.path, load_log(target.path))
         reader = LogReader(entries, report, since(write, options.since, entries, list(filter(None, listed.values()))))
         reader.read()
-        continue_log(reader, target.path, listed)
+        continue_log(reader, target.path, listed, head)
         if journal:
             journal.report_unknown(report)
     return report.exit_code

@@ -48,6 +48,8 @@ pub enum Kind {
     Cut = 2,
     /// It had a record at this offset, whose entry was damaged.
     Lost = 3,
+    /// It begins at this offset: earlier records were truncated, and its files may never get them.
+    Head = 4,
 }
 
 /// Tells a log from an earlier one of the same name: the first half of its identity.
@@ -110,7 +112,7 @@ impl<'a> Label<'a> {
     fn parse(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (front, rest) = bytes.split_first_chunk::<LABEL_LEN>()?;
         let (name, rest) = rest.split_at_checked(front[2].into())?;
-        let kinds = [Kind::Record, Kind::Cut, Kind::Lost];
+        let kinds = [Kind::Record, Kind::Cut, Kind::Lost, Kind::Head];
         let label = Self {
             kind: kinds.into_iter().find(|kind| *kind as u8 == front[0])?,
             continues: front[1] & CONTINUES != 0,

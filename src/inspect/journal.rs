@@ -39,6 +39,8 @@ pub struct JournalView {
 #[derive(Clone, Debug, Default)]
 pub(super) struct JournalPart {
     pub(super) records: JournalRecords,
+    /// Where the log begins, if its files are no longer part of it.
+    pub(super) head: Option<Offset>,
     /// Behind the last record that continues the log's files, and behind the last of those that is known to be durable.
     pub(super) end: Offset,
     pub(super) vouched: Offset,
@@ -218,6 +220,23 @@ impl JournalView {
         &self,
         fs: &dyn FileSystem,
         dir: &Path,
+        files @ (id, _): (Option<LogId>, Offset),
+    ) -> Option<JournalPart> {
+        let part = self.part_as_read(fs, dir, files)?;
+        // A running node may have given up the log's files since, and says so in a newer entry.
+        if id.is_none()
+            && part.damage.is_some()
+            && let Ok(newer) = Self::read(fs, &self.data)
+        {
+            return newer.part_as_read(fs, dir, files);
+        }
+        Some(part)
+    }
+
+    fn part_as_read(
+        &self,
+        fs: &dyn FileSystem,
+        dir: &Path,
         (id, end): (Option<LogId>, Offset),
     ) -> Option<JournalPart> {
         if self.replay.logs.is_empty() {
@@ -229,10 +248,12 @@ impl JournalView {
         if records.list.is_empty() || records.end() < end {
             return None;
         }
+        let (mut records, head) = (records.clone(), records.head_beyond(end));
+        records.forget_before(head.unwrap_or_default());
         let (end, damage) = records.continuing(end, shown_as);
         let durable = records.list.iter().take_while(|record| record.at.number < self.vouched);
         // A record is put into the journal only when all before it are durable, or are there too.
         let vouched = records.first.plus(durable.count() as u64).min(end);
-        Some(JournalPart { records: records.clone(), end, vouched, damage })
+        Some(JournalPart { records, head, end, vouched, damage })
     }
 }

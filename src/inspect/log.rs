@@ -227,6 +227,9 @@ impl LogReport {
     pub(super) fn add_journal(&mut self, fs: &dyn FileSystem, journal: &JournalView) {
         let part = journal.part(fs, &self.dir, (self.id, self.tail));
         let Some(part) = part.filter(|_| self.outcome < Outcome::Damaged) else { return };
+        if let Some(head) = part.head {
+            (self.head, self.tail, self.held.bytes) = (head, head, 0);
+        }
         self.held.bytes += part.bytes_from(self.tail);
         self.journaled = part.end.0 - self.tail.0;
         (self.tail, self.vouched) = (part.end, self.vouched.max(part.vouched));

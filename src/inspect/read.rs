@@ -106,6 +106,11 @@ impl LogReader {
         self.check_not_dropped()?;
         for _ in 0..LOOKS_MAX {
             match self.walker.next_with(&mut take) {
+                Ok(None) if self.position() < self.head() => {
+                    let (wanted, next) = (self.position(), self.head());
+                    self.walker.go_to(next);
+                    return Err(ReadError::Gone { wanted, next });
+                }
                 Ok(None) => {
                     // Once for the journal's records, which are in memory.
                     let has = |offset: u64| self.view().journaled(Offset(offset)).is_some();
@@ -165,8 +170,7 @@ impl LogReader {
     fn checked_view(&mut self) -> Result<LogView, ReadError> {
         self.walker.leave();
         let view = self.view().again().map_err(|error| unreadable(self.view().dir(), error))?;
-        let from = view.differs_from(self.view()).filter(|from| *from < self.position());
-        self.dropped = self.dropped.or(from);
+        self.dropped = self.dropped.or_else(|| view.dropped_since(self.view(), self.position()));
         self.check_not_dropped().map(|()| view)
     }
 

@@ -12,7 +12,9 @@ use crate::format::name::parse_segment_file;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION};
 use crate::fs::{File, FileSystem};
 use crate::recovery::{self, Boundary, Look, RecoverError, SegmentInfo};
-use crate::segment::{Cut, Found, Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
+use crate::segment::{
+    Cut, Found, LogWalker, Range, Segment, Segments, Sought, Step, TimeSeek, Walker,
+};
 use crate::types::{Generation, LogId, Offset};
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 pub(super) const LOOKS_MAX: usize = 8;
 
 /// One look at a log's directory, and the records that it shows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LogView {
     fs: Arc<dyn FileSystem>,
     dir: PathBuf,
@@ -58,10 +60,15 @@ impl LogView {
     /// Shows also the log's records in the journal. Read that first: a running node moves records from there to the files.
     #[must_use]
     pub fn with_journal(mut self, journal: &JournalView) -> Self {
-        let end = self.look.end();
+        let mut end = self.look.end();
         self.journal = journal.part(&*self.fs, &self.dir, (self.look.id, end.next));
         self.journal.take_if(|_| self.look.damage.is_some());
         if let Some(part) = &self.journal {
+            if let Some(head) = part.head {
+                (self.look.segments, self.look.tail) = Default::default();
+                self.headers.clear();
+                end.next = head;
+            }
             self.look.damage.clone_from(&part.damage);
             self.end =
                 if part.vouched >= end.next || part.damage.is_some() { end } else { self.end };
@@ -126,9 +133,35 @@ impl LogView {
         Some(SeenSegment { log: self.look.id?, info, header })
     }
 
-    /// The offset from which the records of an `earlier` look may no longer be this log's. It lies at or behind their end if the log
+    /// The offset from which records were dropped that a reader of an `earlier` look has passed on its way to `position`.
+    pub(super) fn dropped_since(&self, earlier: &Self, position: Offset) -> Option<Offset> {
+        let from = self.differs_from(earlier).filter(|from| *from < position);
+        let last = Offset(position.0.checked_sub(1)?);
+        // Files come and go for records of the journal without a cut, so there only the record itself tells.
+        let Some(passed) = earlier.journaled(last) else { return from };
+        let is_same = |found: &Found<'_>| {
+            (found.header.millis, found.headers, found.payload)
+                == (passed.header.millis, passed.headers, passed.payload)
+        };
+        let all = Self {
+            end: self.look.tail.map_or(self.end, |tail| tail.end),
+            shows_unconfirmed: true,
+            ..self.clone()
+        };
+        let is_kept = match all.journaled(last) {
+            Some(found) => is_same(&found),
+            None if last >= all.end() => self.damage().is_some(),
+            // What cannot be read is reported when the reader goes on.
+            None => {
+                LogWalker::new(all, last).next_with(is_same).unwrap_or_default().unwrap_or(true)
+            }
+        };
+        (!is_kept).then(|| from.unwrap_or(earlier.end.next.min(last)))
+    }
+
+    /// The offset from which the files of an `earlier` look may no longer be this log's. It lies at or behind their end if the log
     /// has only grown.
-    pub(super) fn differs_from(&self, earlier: &Self) -> Option<Offset> {
+    fn differs_from(&self, earlier: &Self) -> Option<Offset> {
         let (old, new, tail) = (&earlier.look.segments, &self.look.segments, earlier.look.tail?);
         let newest_kept = (0..old.len()).rev().find_map(|was| {
             let at = new.binary_search_by_key(&old[was].base, |segment| segment.base).ok()?;
@@ -144,6 +177,9 @@ impl LogView {
             };
         }
         // No file is left of those that were seen.
+        if let Some(head) = self.journal.as_ref().and_then(|part| part.head) {
+            return Some(head);
+        }
         let all = earlier.head().min(self.head());
         let Some(first) = new.first().filter(|_| self.look.id == earlier.look.id) else {
             return self.damage().is_none().then_some(all);
@@ -251,7 +287,7 @@ impl LogView {
     pub(super) fn next_from(&self, wanted: Offset) -> Offset {
         match self.range(Sought::Offset(wanted)) {
             Ok(Some(range)) => range.next_from(wanted),
-            _ => wanted,
+            _ => wanted.max(self.head()),
         }
     }
 

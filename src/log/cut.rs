@@ -190,7 +190,7 @@ impl Shared {
         state.active = Some(Active::new(Arc::clone(&segment)));
         state.segments.push_back(segment);
         state.was_cut = true;
-        state.journaled.confirmed = Offset::ZERO;
+        (state.journaled.confirmed, state.journaled.records.head) = (Offset::ZERO, None);
         state.readers.cut(cut.at);
         state.wake_readers();
         state.pinned.retain(|of| of.strong_count() > 0);

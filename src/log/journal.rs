@@ -3,7 +3,7 @@
 //! A record in the journal is durable and has its final offset. It stays in its log's memory until it is written to the log's own file,
 //! many at a time. Here is what all logs share; `journaled` has one log's side, and `journal_upkeep` frees the space again.
 
-use super::journaled::Journaled;
+use super::journaled::{Journaled, WRITE_OUT};
 use super::stage::{Batch, Caller, Need, Terms};
 use super::state::{State, Status};
 use super::ticket::Dependency;
@@ -133,6 +133,14 @@ pub(super) struct NewEntry<'a> {
     pub(super) record: JournalRecord,
 }
 
+impl<'a> NewEntry<'a> {
+    /// An entry without a record. It is written twice, so that damage to the journal's last entry does not undo it.
+    pub(super) fn marks(kind: Kind, name: &'a LogName, tag: Tag, offset: Offset) -> [Self; 2] {
+        let record = JournalRecord::lost(Position::default());
+        [record.clone(), record].map(|record| Self { kind, name, tag, offset, record })
+    }
+}
+
 /// Why an append is not in the journal.
 enum Refusal {
     /// It would be refused on its way to the log's file too.
@@ -190,6 +198,16 @@ impl Journal {
     /// The bytes of entries whose records the logs' files may still lack.
     pub(crate) fn held(&self) -> u64 {
         self.log.peek().entries.held()
+    }
+
+    /// Whether the disk has ample room for the first file of one more log that has none yet.
+    pub(super) fn has_room_for_a_file(&self) -> bool {
+        Arc::strong_count(&self.without_file) as u64 <= self.without_file_max.load(Relaxed)
+    }
+
+    /// A log writes its records out when it has more bytes of them than this.
+    pub(super) fn write_out_from(&self, log: &State) -> u64 {
+        log.space_left().map_or(WRITE_OUT, |(_, left)| left).min(WRITE_OUT).min(self.budget / 4)
     }
 
     /// A log begins to wait for the disk. It holds the result until all its records are confirmed.
@@ -415,16 +433,8 @@ impl Journal {
 
     /// Says that a log's earlier entries no longer count. Blocks until that is durable.
     pub(super) fn void(self: &Arc<Self>, name: &LogName, tag: Tag) -> Result<(), DiskError> {
-        let (kind, offset, class) = (Kind::Cut, Offset::ZERO, WriteClass::Coordination);
-        let entry = || NewEntry {
-            kind,
-            name,
-            tag,
-            offset,
-            record: JournalRecord::lost(Position::default()),
-        };
-        // Twice, so that damage to the journal's last entry brings no dropped record back.
-        let (mut entries, mut journal) = ([entry(), entry()], self.log.lock());
+        let mut entries = NewEntry::marks(Kind::Cut, name, tag, Offset::ZERO);
+        let (class, mut journal) = (WriteClass::Coordination, self.log.lock());
         let fail = |error| self.log.disk_error(error);
         loop {
             match self.stage(&mut journal, &mut entries, class, None).map_err(fail)? {

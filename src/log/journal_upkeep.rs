@@ -125,13 +125,19 @@ impl Journal {
         }
     }
 
-    /// The offset of the first record that it has for a closed log with this tag, or with any.
-    pub(super) fn first_of(&self, name: &LogName, tag: Option<Tag>) -> Option<Offset> {
+    /// The offset of the first record that it has for a closed log with this tag, or with any, if records are missing between the
+    /// `end` of the log's files and that one.
+    pub(super) fn first_beyond(
+        &self,
+        name: &LogName,
+        tag: Option<Tag>,
+        end: Offset,
+    ) -> Option<Offset> {
         match self.members().logs.get(name)? {
             Member::Closed(log)
                 if !log.is_empty() && tag.is_none_or(|tag| tag == log.records.tag) =>
             {
-                Some(log.records.first)
+                log.records.lacks_before(end).then_some(log.records.first)
             }
             _ => None,
         }
@@ -373,7 +379,8 @@ impl Journal {
             let mut state = holder.open.as_ref().map(|log| log.peek());
             let (mut journal, mut members) = (self.log.lock(), self.members());
             let log = members.records_of(name, state.as_deref_mut());
-            let Some(log) = log.filter(|log| log.pending.is_none() && !log.is_empty()) else {
+            let is_at_rest = |log: &&mut Journaled| log.pending.is_none() && !log.is_skipping;
+            let Some(log) = log.filter(is_at_rest).filter(|log| !log.is_empty()) else {
                 return Ok(None);
             };
             let mut entries =
@@ -381,6 +388,11 @@ impl Journal {
                     let kind = if record.body.is_some() { Kind::Record } else { Kind::Lost };
                     NewEntry { kind, name, tag: log.records.tag, offset, record: record.clone() }
                 }));
+            if let Some(head) = log.records.head_beyond(Offset::ZERO)
+                && !planted::is(Fault::HeadNotMoved)
+            {
+                entries.extend(NewEntry::marks(Kind::Head, name, log.records.tag, head));
+            }
             match self.stage(&mut journal, &mut entries, class, None)? {
                 Ok(staged) => {
                     log.records.newest = Some(journal.entries.end.number - 1);

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// A log whose commits have so many bytes on average writes its own file. It comes back below half of that.
 const LARGE_COMMIT: u64 = 64 << 10;
 /// A log writes its records out when it has so many bytes of them, and at most so many in one commit.
-const WRITE_OUT: u64 = 1 << 20;
+pub(super) const WRITE_OUT: u64 = 1 << 20;
 /// The pause after records could not be written out.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 
@@ -44,8 +44,10 @@ pub(super) struct Journaled {
     /// When to write out again, after a failure.
     pub(super) retry_at: Option<Duration>,
     pub(super) is_scheduled: bool,
+    /// An entry that says where it begins waits for its commit. Its records are not moved behind that entry meanwhile.
+    pub(super) is_skipping: bool,
     /// See [`Journal::without_file`].
-    without_file: Option<Arc<()>>,
+    pub(super) without_file: Option<Arc<()>>,
     /// See [`Journal::begin_waiting`].
     waiting: Option<Arc<()>>,
     /// An append for the journal waits until the file's records are confirmed, and no other passes it.
@@ -197,6 +199,9 @@ impl Shared {
         if left.is_some_and(|(_, left)| bytes <= left) || self.can_wait_for_file(state, bytes) {
             return Ok(Need::Nothing);
         }
+        if usable(&state.reserved, class).next().is_some_and(|(_, room)| bytes <= room) {
+            return Ok(Need::Nothing);
+        }
         let earlier = state.journaled.records.from(state.next).map(|(_, record)| record.len());
         match fit(&self.ladder(), left, usable(&state.reserved, class), earlier.chain(batch.lens()))
         {
@@ -210,10 +215,9 @@ impl Shared {
         let Some(journal) = self.journal.as_ref().filter(|_| state.segments.is_empty()) else {
             return false;
         };
-        let others = Arc::strong_count(&journal.without_file) as u64 - 1;
         let can_wait = state.reserved.is_empty()
             && bytes <= self.sizes.room(SizeClass::Tiny) / 4
-            && others < journal.without_file_max.load(Relaxed);
+            && journal.has_room_for_a_file();
         state.journaled.without_file = can_wait.then(|| Arc::clone(&journal.without_file));
         can_wait
     }
@@ -256,7 +260,7 @@ impl Shared {
         class: WriteClass,
     ) {
         let Some(journal) = &self.journal else { return };
-        let (now, tail, left) = (self.clock.elapsed(), state.tail(), state.space_left());
+        let (now, tail, most) = (self.clock.elapsed(), state.tail(), journal.write_out_from(state));
         (state.last_append, state.last_class) = (now, class);
         self.note_waiting(state);
         let journaled = &mut state.journaled;
@@ -274,7 +278,6 @@ impl Shared {
         }
         journaled.pending = Some(staged.clone());
         journaled.class = journaled.class.or(class.may_use_kept_back().then_some(class));
-        let most = left.map_or(WRITE_OUT, |(_, left)| left).min(WRITE_OUT).min(journal.budget / 4);
         if journaled.bytes > most && state.confirmed() > state.next {
             self.schedule_write_out(state);
         }
@@ -421,6 +424,20 @@ impl Shared {
         if planted::is(Fault::WrittenRecordsReplayed) {
             journaled.records.first = journaled.records.first.max(state.durable);
         }
+        state.journaled = *journaled;
+        if let Some(head) = state.journaled.records.head_beyond(state.durable) {
+            match state.status {
+                Status::Stopped(Stopped::Damaged(_)) => {}
+                // Its files may have more records than it shows.
+                Status::Stopped(_) if !state.segments.is_empty() => {
+                    (state.journaled.confirmed, state.readers.had_unvouched) =
+                        (state.durable, true);
+                    return;
+                }
+                _ => _ = self.begin_at(state, head),
+            }
+        }
+        let journaled = &mut state.journaled;
         journaled.written_up_to(state.durable);
         let (end, damage) = journaled.records.continuing(state.durable, &self.dir);
         journaled.confirmed = end;
@@ -429,14 +446,13 @@ impl Shared {
             (Status::Stopped(Stopped::Damaged(_)), _) => journaled.confirmed = state.durable,
             _ => {}
         }
-        state.journaled = *journaled;
     }
 
     /// Leaves the records of a closed log to the journal.
     pub(super) fn leave_to_journal(&self, state: &mut State) {
         let left = Journaled { confirmed: state.confirmed(), ..Journaled::default() };
         let mut journaled = std::mem::replace(&mut state.journaled, left);
-        (journaled.is_scheduled, journaled.waiting) = (false, None);
+        (journaled.is_scheduled, journaled.is_skipping, journaled.waiting) = (false, false, None);
         if let Some(journal) = self.journal.as_ref().filter(|_| journaled.records.newest.is_some())
         {
             journal.members().logs.insert(self.name.clone(), Member::Closed(journaled.into()));

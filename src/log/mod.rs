@@ -30,6 +30,7 @@ mod reserved;
 mod retain;
 mod seek;
 mod shrink;
+mod skip;
 mod stage;
 mod state;
 mod swap;
@@ -431,9 +432,11 @@ impl Log {
         self.shared.reader(offset)
     }
 
-    /// Frees the segments that hold only records before `offset`. Needs no append and no new file. The last segment
-    /// always stays. The space of a file that a reader is in comes back when the reader has left it. A log that is open for
-    /// reading only, see [`Stopped::ReadOnly`], frees none until it is opened anew.
+    /// Frees the segments that hold only records before `offset`. Needs no append and no new file. The space of a file that a
+    /// reader is in comes back when the reader has left it. A log that is open for reading only, see [`Stopped::ReadOnly`], frees
+    /// none until it is opened anew.
+    ///
+    /// The last segment stays, unless the log goes on in the journal: see [`Log::saves_write_by_truncating`].
     ///
     /// It does not erase: records stay readable in spare files until those are overwritten.
     ///

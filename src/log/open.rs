@@ -80,6 +80,8 @@ impl Shared {
         std::mem::swap(&mut *locked, &mut state);
         shared.take_from_journal(&mut locked);
         drop(locked);
+        // Files that the journal has made needless. The worker tries again, and reports a failure.
+        let _ = shared.give_up_retired();
         shared.helper.look_after(&shared.name);
         Ok(Log { shared, gate, report: Arc::new(report), guard: None })
     }
@@ -150,10 +152,11 @@ impl Shared {
     /// A record in the journal shows that all before it were durable. If the files end earlier, that end is no torn write.
     fn check_end(&self, look: &mut recovery::Look) {
         let (end, tag) = (look.end(), look.id.map(Tag::of));
-        let first = self.journal.as_ref().and_then(|journal| journal.first_of(&self.name, tag));
-        if let Some((last, first)) =
-            look.segments.last().zip(first.filter(|first| *first > end.next))
-        {
+        let first = self
+            .journal
+            .as_ref()
+            .and_then(|journal| journal.first_beyond(&self.name, tag, end.next));
+        if let Some((last, first)) = look.segments.last().zip(first) {
             let detail = format!("the records end here, and the journal goes on at {first}").into();
             let (file, position, offset) = (last.path.clone(), end.position, Some(end.next));
             look.damage.get_or_insert(Damage { file, position, offset, detail });

@@ -56,6 +56,7 @@ impl Shared {
             state.check_none_hidden()?;
             return Err(ReadError::Beyond { wanted: from, end });
         }
+        state.check_not_gone(from)?;
         drop(state);
         if let Some(range) = self.range(Sought::Offset(from))? {
             let next = range.next_from(from);
@@ -113,6 +114,14 @@ impl Shared {
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             state.followers -= 1;
         }
+    }
+}
+
+impl State {
+    /// A log without files has a head too.
+    fn check_not_gone(&self, wanted: Offset) -> Result<(), ReadError> {
+        let next = self.head();
+        if wanted < next { Err(ReadError::Gone { wanted, next }) } else { Ok(()) }
     }
 }
 
@@ -273,10 +282,14 @@ impl Reader {
             if !is_within && !self.turn()? {
                 let (state, offset) = (self.walker.log().lock(), self.position());
                 // It may have been written out since the files were looked at.
-                if self.cut.get().is_some() || offset < state.durable && !state.segments.is_empty()
+                if self.cut.get().is_some()
+                    || offset < state.durable
+                        && !state.begins_in_journal()
+                        && !state.segments.is_empty()
                 {
                     continue;
                 }
+                state.check_not_gone(offset)?;
                 let record = state.journaled.get(offset).cloned();
                 drop(state);
                 let Some(record) = record else { return self.walker.log().at_end().map(|()| None) };

@@ -10,15 +10,17 @@ use super::commit::Failed;
 use super::state::{Chunk, State};
 use crate::error::{DiskContext, DiskError};
 use crate::fs::Write;
+use crate::planted::{self, Fault};
 use crate::segment::{Access, Spare, rename_in};
 use std::io;
 use std::sync::Arc;
 
 impl Shared {
-    /// Whether a chunk's file takes the place of one in the log.
+    /// Whether a chunk's file takes the place of one in the log, or of the journal's entry that says where the log begins.
     pub(super) fn replaces(state: &State, chunk: &Chunk) -> bool {
         let (id, base) = (chunk.segment.id, chunk.segment.base);
         state.segments.iter().any(|other| other.base == base && other.id != id)
+            || state.begins_in_journal() && !planted::is(Fault::FirstFileNamedBeforeHeader)
     }
 
     /// The first commit in such a file.

@@ -181,6 +181,9 @@ impl Shared {
                 other => other,
             };
         }
+        if open && result.is_ok() && self.peek().has_skipped_files() {
+            (result, of_class) = (self.give_up_retired().map_err(Into::into), None);
+        }
         if open && result.is_ok() {
             let state = self.lock();
             let missing = state.active.as_ref().is_some_and(|active| !active.tail.is_known());

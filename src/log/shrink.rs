@@ -86,7 +86,7 @@ impl Shared {
         })
     }
 
-    fn takes_acks(&self, state: &State) -> bool {
+    pub(super) fn takes_acks(&self, state: &State) -> bool {
         state.last_class.may_use_kept_back() || self.ladder().small
     }
 

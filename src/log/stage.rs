@@ -39,6 +39,8 @@ pub(super) enum Need {
     File(Missing),
     /// The block that the next record begins in must be read from the file.
     Tail,
+    /// Its truncated files must be gone, because the next file does not continue them.
+    Removal,
     /// Someone is healing the log, or has paused it.
     Healing,
     /// Healing must be tried again.
@@ -240,6 +242,10 @@ impl Shared {
                 self.reserve(&lack)?;
             }
             (Need::Tail, _) => return self.load_tail(state),
+            (Need::Removal, _) => {
+                drop(state);
+                self.give_up_retired()?;
+            }
         }
         Ok(self.lock())
     }
@@ -256,7 +262,7 @@ impl Shared {
                 }
                 self.schedule_prepare(state);
             }
-            Need::Tail | Need::Heal => self.schedule_prepare(state),
+            Need::Tail | Need::Heal | Need::Removal => self.schedule_prepare(state),
             Need::Nothing | Need::Healing | Need::Confirmation(_) | Need::HealedJournal => {}
         }
     }
@@ -366,6 +372,9 @@ impl Shared {
         // leaves of it.
         if state.unsynced() + batch.before_last > WINDOW {
             return Need::Room;
+        }
+        if state.has_skipped_files() && !planted::is(Fault::SkippedFilesStay) {
+            return Need::Removal;
         }
         let left = state.space_left();
         let usable = usable(&state.reserved, purpose);

@@ -26,6 +26,7 @@ impl Shared {
     }
 
     pub(super) fn truncate_before(&self, offset: Offset) -> Result<Truncated, TruncateError> {
+        let skipped = self.skip(offset);
         let (segments_freed, bytes_freed, head) = {
             let mut state = self.lock();
             if let Status::Stopped(why @ (Stopped::Closed | Stopped::Deleted)) = &state.status {
@@ -33,7 +34,7 @@ impl Shared {
             }
             let keep_from = offset.min(state.confirmed());
             state.truncated = state.truncated.max(keep_from);
-            let (mut freed, mut bytes) = (0, 0);
+            let (mut freed, mut bytes) = skipped.unwrap_or_default();
             // What was found at open could not be made durable: neither the last one's header, which holds the next offset,
             // nor any name may be there after a power cut (I8). It cuts nothing until it is opened anew.
             let unproved = matches!(state.status, Status::Stopped(Stopped::ReadOnly(_)))
@@ -79,21 +80,18 @@ impl Shared {
         }
         loop {
             let (segment, read) = {
-                let mut state = self.lock();
-                let Some(oldest) = state.retired.pop_front() else { return Ok(()) };
-                let read = Arc::strong_count(&oldest) > 1;
-                if read && state.retired.is_empty() {
-                    state.retired.push_front(oldest);
+                let state = self.lock();
+                let Some(oldest) = state.retired.front() else { return Ok(()) };
+                let read = Arc::strong_count(oldest) > 1;
+                if read && state.retired.len() == 1 && !state.has_skipped_files() {
                     return Ok(());
                 }
-                (oldest, read)
+                (Arc::clone(oldest), read)
             };
-            if let Err(error) = self.give_up(&segment, read) {
-                self.lock().retired.push_front(segment);
-                return Err(error);
-            }
+            self.give_up(&segment, read)?;
+            let mut state = self.lock();
+            state.retired.pop_front();
             if read {
-                let mut state = self.lock();
                 state.pinned.retain(|pinned| pinned.strong_count() > 0);
                 state.pinned.push(Arc::downgrade(&segment));
             }

@@ -67,6 +67,8 @@ pub(crate) struct JournalRecords {
     pub(crate) list: VecDeque<JournalRecord>,
     /// The number of the log's newest entry, if the journal has one.
     pub(crate) newest: Option<u64>,
+    /// The offset in its newest entry of the kind [`Kind::Head`].
+    pub(crate) head: Option<Offset>,
 }
 
 impl JournalRecords {
@@ -82,6 +84,16 @@ impl JournalRecords {
 
     pub(crate) fn get(&self, offset: Offset) -> Option<&JournalRecord> {
         self.list.get(self.count_before(offset)).filter(|_| offset >= self.first)
+    }
+
+    /// Where the log begins, if files that end at `end` hold only truncated records.
+    pub(crate) fn head_beyond(&self, end: Offset) -> Option<Offset> {
+        self.head.filter(|head| *head > end && self.get(*head).is_some())
+    }
+
+    /// Whether records that were not truncated are missing between files that end at `end` and the first of these.
+    pub(crate) fn lacks_before(&self, end: Offset) -> bool {
+        self.first > self.head_beyond(end).unwrap_or(end)
     }
 
     /// The records from this offset on, with their offsets.
@@ -105,7 +117,7 @@ impl JournalRecords {
         if self.list.is_empty() {
             return (end, None);
         }
-        if self.first > end {
+        if self.lacks_before(end) {
             let first = self.first;
             return damage(
                 end,
@@ -115,6 +127,7 @@ impl JournalRecords {
                 ),
             );
         }
+        let end = self.head_beyond(end).unwrap_or(end);
         match self.from(end).find(|(_, record)| record.body.is_none()) {
             Some((lost, _)) => {
                 damage(lost, "the record's entry in the journal is damaged".to_owned())
@@ -202,7 +215,7 @@ impl Replay {
                 headers_len: entry.headers_len,
                 body: Some(body.into()),
             },
-            Kind::Cut | Kind::Lost => JournalRecord::lost(at),
+            Kind::Cut | Kind::Lost | Kind::Head => JournalRecord::lost(at),
         };
         self.add(&entry.label, record);
         self.needed_from = self.needed_from.max(at.number.saturating_sub(entry.needed.into()));
@@ -244,8 +257,10 @@ impl Replay {
                 *log = JournalRecords { tag, ..JournalRecords::default() };
             }
             log.newest = Some(record.at.number);
-            if kind != Kind::Cut {
-                log.put(offset, record, self.unknown);
+            match kind {
+                Kind::Record | Kind::Lost => log.put(offset, record, self.unknown),
+                Kind::Head => log.head = Some(offset),
+                Kind::Cut => {}
             }
         }
     }

@@ -96,10 +96,11 @@ impl<'a> Chain<'a> {
             say(self.plan, &damage.file, None, damage.offset, damage.detail.to_string());
         }
         if self.elements.pop_if(is_new_last).is_some() || damage.is_some() {
+            let begin = journaled.head_beyond(end).unwrap_or(end);
             self.begin = self.begin.or(self
                 .elements
                 .is_empty()
-                .then_some(Offset::ZERO)
+                .then_some(begin)
                 .filter(|_| end == Offset::ZERO));
             self.empty(end.max(journaled.end()), None);
         }
@@ -165,8 +166,8 @@ impl<'a> Chain<'a> {
         let vouched = own.found.end(own.vouched, None).map(|last| base.plus(pieces[last].next()));
         let journaled = self
             .journaled
-            .map(|records| records.first)
-            .filter(|first| vouched.is_some_and(|end| end < *first));
+            .filter(|records| vouched.is_some_and(|end| records.lacks_before(end)))
+            .map(|records| records.first);
         let limit = next.map(|next| limit(own, next)).or(journaled);
         let cut = limit.map(|limit| limit.0.saturating_sub(base.0));
         // Of the last segment, what is behind the end was never confirmed; of others, nothing counts behind their end.

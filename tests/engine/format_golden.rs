@@ -119,7 +119,8 @@ fn the_data_directory_with_a_journal_has_the_stored_bytes_and_reads_as_before() 
     for log in journal::LOGS {
         let dir = golden("journal/logs").join(log);
         let view = plimsoll::inspect::LogView::look(Arc::new(OsFileSystem), &dir, true).unwrap();
-        let mut reader = LogReader::in_view(view, plimsoll::Offset::ZERO).unwrap();
+        let head = view.head();
+        let mut reader = LogReader::in_view(view, head).unwrap();
         text += &format!("{log}\n");
         while let Some(read) = reader.next().transpose() {
             let Ok(record) = read else {

@@ -149,6 +149,101 @@ fn the_journal_stays_within_its_bound_and_empties_when_logs_are_idle() {
     assert!(logs.iter().all(|log| payloads(log).len() == 300));
 }
 
+/// Eight logs with files, which have then got 40 more records each through the journal.
+fn nearly_written_out() -> (SimFileSystem, Arc<ManualClock>, Node, Vec<Log>) {
+    let (fs, clock, node) = simulated();
+    let logs = many(&node, 8);
+    round(&logs, b"first");
+    logs[0].expect_dependent_commit();
+    clock.advance(Duration::from_secs(11));
+    while node.step() {}
+    (0..40).for_each(|nth| round(&logs, &[nth; 500]));
+    (fs, clock, node, logs)
+}
+
+#[test]
+fn records_that_are_truncated_in_time_are_written_only_once() {
+    let bytes_written = |truncates: bool| {
+        let (_fs, _, node, logs) = nearly_written_out();
+        for _ in 0..400 {
+            round(&logs, &[7; 500]);
+            for log in
+                logs.iter().filter(|log| truncates && log.saves_write_by_truncating(log.durable()))
+            {
+                log.truncate_before(log.durable()).unwrap();
+            }
+            while node.step() {}
+        }
+        assert!(logs.iter().all(|log| log.segments().is_empty() == truncates));
+        node.stats().commits.bytes
+    };
+    let (once, twice, payloads) = (bytes_written(true), bytes_written(false), 400 * 8 * 500);
+    // Each truncation is a commit too.
+    assert!(once + payloads * 3 / 4 < twice, "{once} and {twice} bytes");
+}
+
+#[test]
+fn a_log_without_files_keeps_its_head_for_readers_tools_and_the_next_start() {
+    let (fs, clock, node, logs) = nearly_written_out();
+    let (log, files): (_, Arc<dyn FileSystem>) = (&logs[0], Arc::new(fs.process()));
+    let (dir, head) = (Path::new("/data/logs/part/0"), Offset(39));
+    let mut reader = log.read_from(Offset(1)).unwrap();
+    let mut outside = LogReader::open(Arc::clone(&files), dir, None).unwrap();
+    assert_eq!(log.truncate_before(head).unwrap().head, head);
+    round(&logs, b"last");
+    round(&logs[1..], b"later");
+    assert!(fs.list(dir).unwrap().is_empty());
+
+    let is_gone = |error| matches!(error, Some(ReadError::Gone { next, .. }) if next == head);
+    assert!(is_gone(reader.next().err()) && is_gone(log.read_from(Offset(38)).err()));
+    assert!(outside.refresh().unwrap() && is_gone(outside.next().err()));
+    assert_eq!(outside.next().unwrap().unwrap().payload, [38; 500]);
+    assert_eq!(log.offset_for_time(0).unwrap(), head);
+
+    fs.power_cut(&mut NothingPersisted);
+    drop((reader, logs, node));
+    let files: Arc<dyn FileSystem> = Arc::new(fs.process());
+    let report = inspect::log(&*files, dir, inspect::Depth::Records, &|| ());
+    assert_eq!((report.outcome, report.head, report.tail), (Outcome::Clean, head, Offset(42)));
+    let repaired = plimsoll::repair::repair(&*files, &*clock, "/data".as_ref(), None).unwrap();
+    assert!(repaired.plan.logs.is_empty(), "{repaired:?}");
+    for _ in 0..2 {
+        let node = on(&fs).without_threads().open().unwrap();
+        let log = open(&node, "part/0");
+        assert_eq!(log.head(), head);
+        assert_eq!(payloads(&log), [&[38; 500][..], &[39; 500], b"last"]);
+        node.close().unwrap();
+    }
+}
+
+#[test]
+fn a_reader_of_the_directory_is_told_of_cuts_and_of_nothing_else() {
+    for (cut, truncate) in [(false, false), (false, true), (true, false)] {
+        let (fs, clock, node, logs) = nearly_written_out();
+        let (log, dir) = (&logs[0], Path::new("/data/logs/part/0"));
+        // These do not fit the log's first file.
+        (0..3).for_each(|_| round(&logs[..3], &[1; 15_000]));
+        let mut reader = LogReader::open(Arc::new(fs.process()), dir, None).unwrap();
+        (0..3).for_each(|_| round(&logs[..3], &[2; 15_000]));
+        reader.refresh().unwrap();
+        while reader.next().unwrap().is_some() {}
+        let last = Offset(reader.position().0 - 1);
+        if cut {
+            log.truncate_from(last).unwrap();
+        }
+        if truncate {
+            assert_eq!(log.truncate_before(last).unwrap().head, last);
+        }
+        round(&logs, b"more");
+        clock.advance(Duration::from_secs(11));
+        while node.step() {}
+        match reader.refresh() {
+            Err(ReadError::Dropped { from, .. }) => assert!(cut && from <= last),
+            other => assert!(other.unwrap() && !cut),
+        }
+    }
+}
+
 #[test]
 fn an_atomic_commit_works_on_a_full_disk_for_the_classes_that_free_space() {
     let mut options = options();

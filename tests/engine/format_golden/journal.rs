@@ -7,7 +7,7 @@ use plimsoll::format::layout::{self, ClassSizes};
 use plimsoll::format::{JOURNAL_VERSION, headers};
 use plimsoll::types::{LogId, Offset};
 
-pub(super) const LOGS: [&str; 5] = ["cursor", "cut", "damaged", "deleted", "orders"];
+pub(super) const LOGS: [&str; 6] = ["cursor", "cut", "damaged", "deleted", "jobs", "orders"];
 
 /// Paths and contents. Git keeps no empty directory, so those have a file that readers ignore.
 pub(super) fn files() -> Vec<(String, Vec<u8>)> {
@@ -40,9 +40,13 @@ pub(super) fn files() -> Vec<(String, Vec<u8>)> {
     add(Kind::Record, "deleted", 0, 0, &[], b"of a deleted log of this name");
     add(Kind::Record, "damaged", 0, 0, &[], b"intact");
     add(Kind::Record, "damaged", 1, 0, &[], b"flipped");
+    add(Kind::Record, "jobs", 7, 0, &[], b"truncated");
+    add(Kind::Record, "jobs", 8, 0, &[], b"job 8");
+    add(Kind::Head, "jobs", 8, 2, &[], b"");
+    add(Kind::Head, "jobs", 8, 1, &[], b"");
     add(Kind::Record, "orders", 2, 0, &[], b"order 2");
     add(Kind::Record, "cursor", 1, 2, &[], b"the first half of a commit");
-    let empty = LOGS[..4].iter().map(|log| format!("logs/{log}/.keep"));
+    let empty = LOGS[..5].iter().map(|log| format!("logs/{log}/.keep"));
     let empty = empty.chain([format!("trash/{:016x}/.keep", tag.in_trash("deleted"))]);
     let mut files = Vec::from_iter(empty.chain(["LOCK".to_owned()]).map(|path| (path, Vec::new())));
     files.extend([

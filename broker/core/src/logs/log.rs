@@ -57,11 +57,11 @@ impl Log {
         if let Self::Local(log) = self { log.room() } else { 0 }
     }
 
-    /// See [`mirror::Log::saved_by_truncating`].
-    pub(crate) fn saved_by_truncating(&self, offset: Offset) -> u64 {
+    /// Whether truncating it now saves writing those records to its files. A cluster must save more than `least` bytes.
+    pub(crate) fn saves_write_by_truncating(&self, offset: Offset, least: u64) -> bool {
         match self {
-            Self::Local(_) => 0,
-            Self::Replicated(log, _) => log.saved_by_truncating(offset),
+            Self::Local(log) => log.saves_write_by_truncating(offset),
+            Self::Replicated(log, _) => log.saved_by_truncating(offset) > least,
         }
     }
 

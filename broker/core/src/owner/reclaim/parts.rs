@@ -189,7 +189,7 @@ fn begin(
     let (waited, (of_floor, offset)) =
         (now.saturating_sub(progress.floor.1), Volume::locate(floor));
     let to = match floor == volume.end() && waited >= quiet(shard)
-        || of_floor == number && volume.log.saved_by_truncating(offset) > worth_skipping(shard)
+        || of_floor == number && volume.log.saves_write_by_truncating(offset, worth_skipping(shard))
     {
         true => floor,
         false => files_of(&lane, &volume)

@@ -172,7 +172,7 @@ impl Reclaimer {
                 }
                 // Only whole segments go: nothing to do while the floor is in the first one.
                 let bases = segments.iter().map(|view| view.base);
-                let skips = log.saved_by_truncating(floor) > worth_skipping;
+                let skips = log.saves_write_by_truncating(floor, worth_skipping);
                 let floor = if planted!("skips_unfinished") && skips { end } else { floor };
                 let head =
                     skips.then_some(floor).or(bases.take_while(|base| *base <= floor).last());

@@ -89,6 +89,17 @@ pub fn act(world: &mut World, random: &mut Random, staged: &mut Vec<Staged>, log
             }
         }
     }
+    if random.below(6) == 0 {
+        fill_and_truncate(world, parts[0].0);
+    }
+}
+
+/// Truncates so many records in the journal that the log gives up its files, instead of writing them.
+fn fill_and_truncate(world: &mut World, log: &str) {
+    for _ in 0..3 {
+        world.append(log, &[1024, 1024, 1024]);
+    }
+    world.truncate_all(log);
 }
 
 fn shared(mut world: World) -> World {
@@ -118,6 +129,17 @@ fn journaled() -> World {
     begin(&mut world);
     world.append("a", &[512, 512]);
     world.commit(WriteClass::Publish, &[("a", &[128]), ("b", &[128, 128])]);
+    let world = world.fork();
+    Crash::Nothing.strike(&world.fs);
+    world
+}
+
+/// The same where only the journal knows at which offset a log begins.
+fn skipped() -> World {
+    let mut world = two_logs();
+    begin(&mut world);
+    fill_and_truncate(&mut world, "a");
+    assert!(world.log("a").segments().is_empty() && world.log("a").head().0 == 9);
     let world = world.fork();
     Crash::Nothing.strike(&world.fs);
     world
@@ -241,6 +263,31 @@ pub const PLANS: &[Plan] = &[
             world.idle();
         })
     },
+    plan("journal_skip", two_logs, |world| {
+        begin(world);
+        fill_and_truncate(world, "a");
+        fill_and_truncate(world, "a");
+        world.work();
+    }),
+    plan("journal_skip_written_out", skipped, |world| {
+        begin(world);
+        world.append("a", &[512]);
+        world.idle();
+    }),
+    plan("journal_skip_cut", skipped, |world| {
+        begin(world);
+        world.cut("a", 2, false);
+        world.append("a", &[512; 8]);
+    }),
+    plan("journal_skip_files_stay", two_logs, |world| {
+        begin(world);
+        let stays = Fault::nth(OpKind::Rename, 0, What::Errno(libc::EIO));
+        world.inject(stays.on("logs/a/00000000000000000000").forever());
+        fill_and_truncate(world, "a");
+        world.append("a", &[DIRECT]);
+        world.mend();
+        world.append("a", &[DIRECT]);
+    }),
     // The disk is still full in the next life, which only recovers.
     Plan {
         after: |_| {},
@@ -258,9 +305,13 @@ pub const PLANS: &[Plan] = &[
 
 /// A log whose files take nothing keeps neither the other logs from the journal, nor the journal from being freed.
 pub fn a_broken_log_stops_no_other() {
-    let mut world = journaled();
+    go_on_beside_a_broken_log(journaled(), OpKind::Write);
+    go_on_beside_a_broken_log(skipped(), OpKind::Rename);
+}
+
+fn go_on_beside_a_broken_log(mut world: World, failing: OpKind) {
     begin(&mut world);
-    let broken = Fault::nth(OpKind::Write, 0, What::Errno(libc::EIO)).on("logs/a");
+    let broken = Fault::nth(failing, 0, What::Errno(libc::EIO)).on("logs/a");
     world.inject(broken.forever());
     for _ in 0..400 {
         assert!(world.commit(WriteClass::Acknowledge, &[("b", &[1024])]));

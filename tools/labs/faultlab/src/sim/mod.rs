@@ -173,5 +173,9 @@ plans! {
     journal_delete
     journal_heal
     journal_heals_a_log
+    journal_skip
+    journal_skip_written_out
+    journal_skip_cut
+    journal_skip_files_stay
     journal_on_a_full_disk
 }

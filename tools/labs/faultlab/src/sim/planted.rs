@@ -263,6 +263,13 @@ planted! {
     planted_journal_freed_before_write_out_is_caught: JournalFreedBeforeWriteOut,
         By::Plan("journal_freed");
     planted_written_records_replayed_is_caught: WrittenRecordsReplayed, By::Plan("journal_recovery");
+    planted_skipped_before_head_is_durable_is_caught: SkippedBeforeHeadIsDurable,
+        By::Plan("journal_skip");
+    planted_skipped_files_stay_is_caught: SkippedFilesStay, By::Plan("journal_skip_files_stay");
+    planted_first_file_named_before_header_is_caught: FirstFileNamedBeforeHeader,
+        By::Plan("journal_skip_written_out");
+    planted_head_not_moved_is_caught: HeadNotMoved,
+        By::Check("a broken log stops no other", super::journal::a_broken_log_stops_no_other);
     planted_zeros_over_last_block_is_caught: ZerosOverLastBlock, By::Plan("fill_behind_records");
     planted_reserve_not_filled_is_caught: ReserveNotFilled,
         By::Check("reserve_is_filled", fill::reserved_files_are_filled);

@@ -24,7 +24,7 @@ pub(crate) fn missing(store: &Store) -> Result<Vec<Finding>, Failure> {
         let found = match names.binary_search(&log) {
             Err(_) => None,
             // What is damaged ends early, and says so itself.
-            Ok(_) => match journal.look(&file, true) {
+            Ok(_) => match look(&journal, &file, end) {
                 Ok(view) if view.damage().is_none() => Some(extent(&view)),
                 _ => continue,
             },
@@ -36,6 +36,16 @@ pub(crate) fn missing(store: &Store) -> Result<Vec<Finding>, Failure> {
         }
     }
     Ok(findings)
+}
+
+/// A running broker may have given up all of a log's files since the journal was read, so an empty log is looked at anew.
+fn look(journal: &view::Journal, dir: &Path, noted: Extent) -> Result<View, Failure> {
+    let view = journal.look(dir, true)?;
+    if view.tail() == Offset::ZERO && noted.to > Offset::ZERO {
+        view::look(dir, true)
+    } else {
+        Ok(view)
+    }
 }
 
 /// What a log holds, what a repair has declared lost before it included.
