@@ -235,15 +235,11 @@ impl Shared {
         };
         let (now, mut times) = (self.clock.unix_millis(), batch.terms.millis.iter());
         for (new, offset) in batch.records.iter().zip(state.tail().0..) {
-            let body = match new.headers {
-                [] => new.payload.into(),
-                _ => [new.headers, new.payload].concat().into(),
-            };
             let record = JournalRecord {
                 at: Position::default(),
                 millis: times.next().map_or(now, |own| *own).min(MILLIS_MAX),
                 headers_len: u16::try_from(new.headers.len()).unwrap_or(u16::MAX),
-                body: Some(body),
+                body: Some([new.headers, new.payload].concat().into()),
             };
             let (name, tag, offset) = (&self.name, Tag::of(id), Offset(offset));
             entries.push(NewEntry { kind: Kind::Record, name, tag, offset, record });

@@ -26,7 +26,7 @@ pub(crate) struct JournalRecord {
     pub(crate) millis: u64,
     pub(crate) headers_len: u16,
     /// Headers and payload. `None` if its entry is damaged.
-    pub(crate) body: Option<Arc<[u8]>>,
+    pub(crate) body: Option<Arc<Vec<u8>>>,
 }
 
 impl JournalRecord {
@@ -35,7 +35,7 @@ impl JournalRecord {
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        self.body.as_deref().unwrap_or_default()
+        self.body.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// What it takes in its log's file.
@@ -213,7 +213,7 @@ impl Replay {
                 at,
                 millis,
                 headers_len: entry.headers_len,
-                body: Some(body.into()),
+                body: Some(body.to_vec().into()),
             },
             Kind::Cut | Kind::Lost | Kind::Head => JournalRecord::lost(at),
         };

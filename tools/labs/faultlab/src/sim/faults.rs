@@ -166,5 +166,7 @@ survives! {
     every_call_of_a_recovery_of_the_journal_may_fail: "journal_recovery";
     every_call_of_a_dependent_commit_may_fail: "journal_dependency";
     every_call_of_a_cut_with_the_journal_may_fail: "journal_cut";
+    every_call_of_a_skip_may_fail: "journal_skip";
+    every_call_of_writing_out_after_a_skip_may_fail: "journal_skip_written_out";
     every_call_of_a_deletion_with_the_journal_may_fail: "journal_delete";
 }

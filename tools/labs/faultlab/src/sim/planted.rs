@@ -269,7 +269,7 @@ planted! {
     planted_first_file_named_before_header_is_caught: FirstFileNamedBeforeHeader,
         By::Plan("journal_skip_written_out");
     planted_head_not_moved_is_caught: HeadNotMoved,
-        By::Check("a broken log stops no other", super::journal::a_broken_log_stops_no_other);
+        By::Check("a broken log stops no other", crate::sim::journal::a_broken_log_stops_no_other);
     planted_zeros_over_last_block_is_caught: ZerosOverLastBlock, By::Plan("fill_behind_records");
     planted_reserve_not_filled_is_caught: ReserveNotFilled,
         By::Check("reserve_is_filled", fill::reserved_files_are_filled);
