@@ -15,6 +15,7 @@ use crate::format::record::record_len;
 use crate::permit::Permit;
 use crate::recovery::journal::{JournalRecord, Position};
 use crate::types::{LogName, Offset, WriteClass};
+use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -28,6 +29,9 @@ const OVERLAP: u32 = 4;
 
 /// The largest ordinary append that goes to the journal, in bytes and in records.
 const APPEND_MAX: (u64, usize) = (128 << 10, 1024);
+
+/// Small records share blocks of memory of this size.
+const BLOCK: usize = 64 << 10;
 
 /// When ordinary appends use the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +94,8 @@ pub(crate) struct Journal {
     pub(super) upkeep: Mutex<()>,
     /// What was last written to [`END_FILE`](crate::format::journal::END_FILE).
     pub(super) noted_end: AtomicU64,
+    /// The unused part of the newest block.
+    block: Mutex<BytesMut>,
     score: AtomicU32,
     is_shared: AtomicBool,
     /// It is healthy and within its budget, on a disk at level ok.
@@ -179,6 +185,7 @@ impl Journal {
             members: Mutex::default(),
             upkeep: Mutex::default(),
             noted_end: AtomicU64::new(0),
+            block: Mutex::default(),
             score: AtomicU32::new(0),
             is_shared: AtomicBool::new(sharing == Sharing::Always),
             has_room: AtomicBool::new(false),
@@ -198,6 +205,22 @@ impl Journal {
     /// The bytes of entries whose records the logs' files may still lack.
     pub(crate) fn held(&self) -> u64 {
         self.log.peek().entries.held()
+    }
+
+    /// Copies a record's headers and payload. They stay long, and are freed by another thread. An allocation for each would scatter
+    /// the appender's own allocations over memory that has left the processor's cache.
+    pub(super) fn keep(&self, &NewRecord { headers, payload }: &NewRecord<'_>) -> Bytes {
+        let len = headers.len() + payload.len();
+        if len > BLOCK / 8 {
+            return [headers, payload].concat().into();
+        }
+        let mut block = self.block.lock().unwrap_or_else(PoisonError::into_inner);
+        if block.capacity() < len {
+            *block = BytesMut::with_capacity(BLOCK);
+        }
+        block.extend_from_slice(headers);
+        block.extend_from_slice(payload);
+        block.split().freeze()
     }
 
     /// Whether the disk has ample room for the first file of one more log that has none yet.

@@ -13,6 +13,7 @@ use crate::recovery::journal::{JournalRecords, Position, Replay};
 use crate::recovery::sync_dirs;
 use crate::segment::Reuse;
 use crate::types::{Level, LogName, Offset, WriteClass};
+use bytes::Bytes;
 use std::io::{self, ErrorKind::NotFound};
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, PoisonError};
@@ -383,6 +384,10 @@ impl Journal {
             let Some(log) = log.filter(is_at_rest).filter(|log| !log.is_empty()) else {
                 return Ok(None);
             };
+            // They must not keep the memory of their old neighbours either.
+            for body in log.records.list.iter_mut().flat_map(|record| &mut record.body) {
+                *body = Bytes::copy_from_slice(body);
+            }
             let mut entries =
                 Vec::from_iter(log.records.from(Offset::ZERO).map(|(offset, record)| {
                     let kind = if record.body.is_some() { Kind::Record } else { Kind::Lost };

@@ -239,7 +239,7 @@ impl Shared {
                 at: Position::default(),
                 millis: times.next().map_or(now, |own| *own).min(MILLIS_MAX),
                 headers_len: u16::try_from(new.headers.len()).unwrap_or(u16::MAX),
-                body: Some([new.headers, new.payload].concat().into()),
+                body: self.journal.as_ref().map(|journal| journal.keep(new)),
             };
             let (name, tag, offset) = (&self.name, Tag::of(id), Offset(offset));
             entries.push(NewEntry { kind: Kind::Record, name, tag, offset, record });

@@ -52,7 +52,7 @@ impl Shared {
         let oldest = journaled.oldest().filter(|_| may_skip)?;
         // Each skip costs a commit of the journal, so it waits until writing out is near.
         let behind = journal.log.peek().entries.end.bytes.saturating_sub(oldest.bytes);
-        if behind < journal.budget / 4 && journaled.bytes < journal.write_out_from(state) / 2 {
+        if behind < journal.budget / 3 && journaled.bytes < journal.write_out_from(state) / 2 {
             return None;
         }
         let kept = journaled.records.from(head).map(|(_, record)| record.len()).sum::<u64>();

@@ -6,9 +6,9 @@ use crate::format::record::{RecordHeader, record_len};
 use crate::planted::{self, Fault};
 use crate::segment::Found;
 use crate::types::{Generation, LogName, Offset};
+use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::sync::Arc;
 
 /// Where an entry is in the journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +26,7 @@ pub(crate) struct JournalRecord {
     pub(crate) millis: u64,
     pub(crate) headers_len: u16,
     /// Headers and payload. `None` if its entry is damaged.
-    pub(crate) body: Option<Arc<Vec<u8>>>,
+    pub(crate) body: Option<Bytes>,
 }
 
 impl JournalRecord {
@@ -35,7 +35,7 @@ impl JournalRecord {
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        self.body.as_deref().map_or(&[], Vec::as_slice)
+        self.body.as_deref().unwrap_or_default()
     }
 
     /// What it takes in its log's file.
@@ -213,7 +213,7 @@ impl Replay {
                 at,
                 millis,
                 headers_len: entry.headers_len,
-                body: Some(body.to_vec().into()),
+                body: Some(Bytes::copy_from_slice(body)),
             },
             Kind::Cut | Kind::Lost | Kind::Head => JournalRecord::lost(at),
         };
