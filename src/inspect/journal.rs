@@ -3,6 +3,7 @@
 use super::cursor::{Cursor, Next};
 use super::records::records;
 use super::segment::read_header;
+use super::view::LOOKS_MAX;
 use crate::error::{Damage, DiskContext, DiskError};
 use crate::format::journal::{DIR, END_FILE, END_LEN, Tag, parse_end};
 use crate::format::name::parse_segment_file;
@@ -76,14 +77,31 @@ impl JournalView {
     /// # Errors
     /// A file cannot be read. Damage is no error.
     pub fn read(fs: &dyn FileSystem, data: &Path) -> Result<Self, DiskError> {
+        let (dir, mut looks) = (data.join(DIR), 1..LOOKS_MAX);
+        loop {
+            let (noted, names) = (noted_end(fs, data)?, list_if_there(fs, &dir)?);
+            let view = Self::read_files(fs, data, noted, &names)?;
+            // A running node may have freed files meanwhile, and their entries then seem to be missing.
+            if view.damage.is_none() || list_if_there(fs, &dir)? == names || looks.next().is_none()
+            {
+                return Ok(view);
+            }
+        }
+    }
+
+    fn read_files(
+        fs: &dyn FileSystem,
+        data: &Path,
+        noted: u64,
+        names: &[DirEntry],
+    ) -> Result<Self, DiskError> {
         let dir = data.join(DIR);
         let mut view = Self { data: data.to_path_buf(), ..Self::default() };
-        let (noted, names) = (noted_end(fs, data)?, list_if_there(fs, &dir)?);
         if noted == 0 && names.is_empty() {
             return Ok(view);
         }
         let mut files = Vec::new();
-        for entry in &names {
+        for entry in names {
             let Some(base) = parse_segment_file(&entry.name) else { continue };
             let path = dir.join(&entry.name);
             let previous_end = match fs.open_read(&path).and_then(|file| read_header(&*file)) {

@@ -150,7 +150,7 @@ fn the_journal_stays_within_its_bound_and_empties_when_logs_are_idle() {
 }
 
 /// Eight logs with files, which have then got 40 more records each through the journal.
-fn nearly_written_out() -> (SimFileSystem, Arc<ManualClock>, Node, Vec<Log>) {
+pub(super) fn nearly_written_out() -> (SimFileSystem, Arc<ManualClock>, Node, Vec<Log>) {
     let (fs, clock, node) = simulated();
     let logs = many(&node, 8);
     round(&logs, b"first");

@@ -104,12 +104,19 @@ struct Meanwhile {
     fs: SimFileSystem,
     log: Log,
     cut: u64,
+    /// If set, this node writes its journal out and frees the journal's files instead.
+    frees: Option<(Node, Arc<ManualClock>)>,
     calls_left: AtomicI64,
 }
 
 impl Meanwhile {
     fn call(&self) -> &SimFileSystem {
-        if self.calls_left.fetch_sub(1, Ordering::Relaxed) == 0 {
+        let is_due = self.calls_left.fetch_sub(1, Ordering::Relaxed) == 0;
+        if let Some((node, clock)) = self.frees.as_ref().filter(|_| is_due) {
+            self.log.truncate_before(Offset(self.cut)).unwrap();
+            clock.advance(std::time::Duration::from_secs(11));
+            while node.step() {}
+        } else if is_due {
             self.log.truncate_from(Offset(self.cut)).unwrap();
             // The names of the old files come back.
             for base in [11, 22].into_iter().filter(|base| *base > self.cut) {
@@ -157,7 +164,7 @@ fn with_a_cut_at_each_call(tool: impl Fn(Arc<Meanwhile>)) {
         for call in 0.. {
             println!("cut at {cut}, before call {call}");
             let (fs, _, log) = small_files();
-            let fs = Arc::new(Meanwhile { fs, log, cut, calls_left: call.into() });
+            let fs = Arc::new(Meanwhile { fs, log, cut, frees: None, calls_left: call.into() });
             tool(fs.clone());
             if fs.calls_left.load(Ordering::Relaxed) >= 0 {
                 break;
@@ -174,6 +181,23 @@ fn a_reader_that_opens_during_a_cut_gets_one_history() {
             is_right_or_told(&mut reader, fs.cut, false);
         }
     });
+}
+
+#[test]
+fn a_reader_takes_no_freed_file_of_the_journal_for_damage() {
+    for cut in [0, 39] {
+        for call in 0.. {
+            let (fs, clock, node, logs) = super::journal::nearly_written_out();
+            let (log, frees) = (logs[0].clone(), Some((node, clock)));
+            let fs = Arc::new(Meanwhile { fs, log, cut, frees, calls_left: call.into() });
+            let dir = Path::new("/data/logs/part/0");
+            let view = inspect::LogView::look(fs.clone(), dir, true).unwrap();
+            assert_eq!((view.damage(), view.end()), (None, Offset(41)), "before call {call}");
+            if fs.calls_left.load(Ordering::Relaxed) >= 0 {
+                break;
+            }
+        }
+    }
 }
 
 #[test]
