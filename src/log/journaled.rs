@@ -139,8 +139,13 @@ impl Shared {
         &self,
         state: &mut State,
         batch: &Batch<'_>,
+        class: WriteClass,
     ) -> Option<&Arc<Journal>> {
         let journal = self.journal.as_ref().filter(|journal| journal.is_in_use())?;
+        // A log of acks begins its file at once, because it needs that room when the disk is full.
+        if state.active.is_none() && class.may_use_kept_back() {
+            return None;
+        }
         if !journal.fits(batch) {
             // Smaller appends follow it, or it would wait for them without end.
             (state.journaled.average_commit, state.journaled.is_large) = (LARGE_COMMIT, true);

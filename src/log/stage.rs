@@ -172,7 +172,7 @@ impl Shared {
     ) -> Result<(Ticket, Option<MutexGuard<'_, State>>), AppendError> {
         let (batch, class) = (self.admit(permit, records, terms)?, permit.class());
         let mut state = self.lock();
-        if let Some(journal) = self.journal_for(&mut state, &batch) {
+        if let Some(journal) = self.journal_for(&mut state, &batch, class) {
             drop(state);
             if let Some(ticket) = journal.append(Part::new(self, &batch), permit, caller)? {
                 return Ok((ticket, None));

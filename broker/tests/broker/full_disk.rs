@@ -23,7 +23,12 @@ fn workers_go_on_with_the_journal() {
 
 #[test]
 fn a_broker_is_not_ready_while_a_low_reserve_holds_a_queue_back() {
-    growth::low_reserve(Scale::SMALL).unwrap();
+    growth::low_reserve(0, Scale::SMALL).unwrap();
+}
+
+#[test]
+fn it_is_ready_again_if_its_first_events_met_the_journal() {
+    growth::low_reserve(3, Scale::SMALL).unwrap();
 }
 
 #[test]

@@ -64,6 +64,20 @@ fn busy_logs_share_one_sync_and_lose_nothing() {
 }
 
 #[test]
+fn a_new_log_of_acks_has_its_file_before_the_disk_fills() {
+    let (fs, _, node) = simulated();
+    let logs = many(&node, 40);
+    round(&logs, b"0");
+    open(&node, "acks").publish(WriteClass::Acknowledge, &[NewRecord::new(b"0")]).unwrap();
+    assert!(logs[39].segments().is_empty(), "other new logs wait for their files");
+    fs.process_death();
+    fs.set_capacity(Some(1 << 30));
+    fs.set_root_share(1 << 30);
+    let node = on(&fs).without_threads().open().unwrap();
+    assert!(open(&node, "acks").room() > 32 << 10);
+}
+
+#[test]
 fn a_reader_is_told_if_damage_to_the_journal_may_have_hit_its_log() {
     let (fs, _, node) = simulated();
     let logs = many(&node, 40);

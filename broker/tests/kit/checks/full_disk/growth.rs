@@ -84,10 +84,10 @@ pub fn dead_messages(scale: Scale) -> Result<(), String> {
 }
 
 /// A broker is not ready while a low reserve holds a queue back.
-pub fn low_reserve(scale: Scale) -> Result<(), String> {
+pub fn low_reserve(seed: u64, scale: Scale) -> Result<(), String> {
     let readiness =
         |run: &mut Run| Reply::read(&mut run.open("GET", "/readyz", "", "")).unwrap().status;
-    check_with(0, scale, |run| {
+    check_with(seed, scale, |run| {
         run.declare("jobs", json!({ "throttles": routes::throttles("t") }));
         publish(run, 0..10);
         run.lose_reserve(3);
