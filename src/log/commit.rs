@@ -2,6 +2,7 @@
 
 use super::Shared;
 use super::fill::{ZERO_WRITES, zeros_behind};
+use super::gather::MANY_LOGS;
 use super::state::{Chunk, Segment, State, Status, parity};
 use crate::error::{DiskContext, DiskError, Outcome};
 use crate::format::checkpoint::Checkpoint;
@@ -9,6 +10,7 @@ use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, WINDOW};
 use crate::fs::{Block, File, Write, zeros};
 use crate::planted::{self, Fault};
 use crate::segment::{Access, Spare, rename_in};
+use crate::types::Offset;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, Weak};
@@ -74,6 +76,13 @@ struct Written {
     file: Option<Weak<dyn File>>,
 }
 
+/// How many logs these appends to the journal have, up to [`MANY_LOGS`].
+fn count_logs(appends: &[(Offset, Weak<Shared>, Offset)]) -> usize {
+    let is_first =
+        |at: &usize| !appends[..*at].iter().rev().any(|(_, log, _)| log.ptr_eq(&appends[*at].1));
+    (0..appends.len()).filter(is_first).take(MANY_LOGS).count()
+}
+
 impl Shared {
     /// Leads one commit. Gives the lock back when that is done or has failed, healing included.
     pub(super) fn lead<'a>(
@@ -104,6 +113,7 @@ impl Shared {
             let appends = &mut state.entries.appends;
             let count = appends.partition_point(|(end, ..)| *end <= job.chunk.end);
             let appends = Vec::from_iter(appends.drain(..count));
+            state.gather.note_logs(count_logs(&appends));
             drop(state);
             let started = self.clock.elapsed();
             let mut result = self.write(job);

@@ -8,6 +8,9 @@ const MAX: Duration = Duration::from_millis(8);
 /// Commits that do not wait after one that waited in vain, at most.
 const PAUSE_MAX: u32 = 64;
 
+/// A commit of the journal with so many logs shows that its writers are independent.
+pub(super) const MANY_LOGS: usize = 4;
+
 /// Writers just released come back a moment later. Where they all share the next commit they do not make two halves that
 /// alternate, each of which waits for the other's sync beside its own. But two halves keep the device busy all the time: one
 /// commit of all takes the time until they are back and a sync, two halves take two syncs. So waiting is a gain where writers
@@ -18,6 +21,8 @@ const PAUSE_MAX: u32 = 64;
 pub(crate) struct Gather {
     /// Writers that the last commit released and that have not come back yet.
     returning: u32,
+    /// The last commit of the journal had records of many logs.
+    had_many_logs: bool,
     /// As many are left when half of them are back.
     half: u32,
     /// When it released them.
@@ -36,6 +41,11 @@ impl Gather {
     pub(crate) fn released(&mut self, writers: u32, now: Duration) {
         (self.returning, self.half, self.released_at) = (writers, writers / 2, now);
         self.pause = self.pause.saturating_sub(1);
+    }
+
+    /// A commit of the journal begins, with records of at least so many logs.
+    pub(super) fn note_logs(&mut self, logs: usize) {
+        self.had_many_logs = logs >= MANY_LOGS;
     }
 
     pub(super) fn are_all_back(&self) -> bool {
@@ -65,13 +75,13 @@ impl Gather {
         }
     }
 
-    /// How long a small commit of the journal waits in any case, if the last one had four writers or more. They are independent and
-    /// arrive at all times, so a short wait saves requests to the device.
+    /// How long a small commit of the journal waits in any case, if the last one had many logs. Their writers arrive at all
+    /// times, so a short wait saves requests to the device. The writers of a few logs would only lose time.
     pub(crate) fn waits_for_others(&self, sync_time: Duration, now: Duration) -> Option<Duration> {
         let until = self.released_at + (sync_time / 4).min(MAX);
         until
             .checked_sub(now)
-            .filter(|left| self.half >= 2 && self.returning > 0 && !left.is_zero())
+            .filter(|left| self.had_many_logs && self.returning > 0 && !left.is_zero())
     }
 
     /// How long whoever could lead a commit now waits instead; `None` if it leads. The last writer that is back leads at
@@ -144,8 +154,10 @@ mod tests {
     #[test]
     fn the_journal_waits_a_quarter_of_a_sync_for_as_many_writers_as_it_has_released() {
         let mut gather = Gather::default();
-        gather.released(3, micros(0));
+        gather.note_logs(2);
+        gather.released(16, micros(0));
         assert_eq!(gather.waits_for_others(SYNC, micros(100)), None);
+        gather.note_logs(4);
         gather.released(4, micros(0));
         assert_eq!(gather.waits_for_others(SYNC, micros(100)), Some(micros(400)));
         assert_eq!(gather.waits_for_others(SYNC, micros(500)), None);
