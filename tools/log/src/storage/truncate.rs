@@ -15,7 +15,7 @@ const LIMITS: [&str; 2] = ["keep_size", "keep_for"];
 
 /// Delete the oldest records of a log, by offset, size or age
 ///
-/// Frees only whole segments, the oldest first, and never the last segment. So some records before the offset of --before may remain. With
+/// Frees only whole segments, the oldest first, and keeps the newest record. So some records before the offset of --before may remain. With
 /// --keep-size or --keep-for, run the command regularly: it also begins a new segment when the last segment is too old or too large.
 /// Offsets do not restart at 0. Works while appends are refused for lack of space.
 #[derive(Args, Debug)]
