@@ -7,6 +7,7 @@ pub mod checkpoint;
 pub(crate) mod checksum;
 pub mod header;
 pub mod headers;
+pub(crate) mod index;
 pub mod journal;
 pub mod layout;
 pub mod name;

@@ -5,10 +5,20 @@ use super::state::{Segment, State, Status};
 use crate::error::{DiskContext, DiskError, Outcome, Stopped};
 use crate::format::CHECKPOINT_POSITION;
 use crate::format::checkpoint::Checkpoint;
+use crate::format::index::SparseIndex;
 use crate::fs::Write;
 use crate::segment::Access;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
+
+impl State {
+    /// `last` is the newest file with durable records.
+    fn checkpoint_of(&self, last: &Segment) -> Checkpoint {
+        let Segment { generation, log, .. } = *last;
+        let (next, millis) = (self.durable, self.durable_millis);
+        Checkpoint { generation, log, position: last.durable(), next, millis }
+    }
+}
 
 impl Shared {
     /// Whether the log has had no append for `idle` and has something that a checkpoint would vouch for, or holds a file
@@ -26,16 +36,19 @@ impl Shared {
         let position = segment.durable();
         let known = active.checkpoint == position && active.checkpoint_durable;
         let due = active.checkpointing && segment.is_committed() && !known;
-        due.then(|| {
-            let checkpoint = Checkpoint {
-                generation: segment.generation,
-                log: segment.log,
-                position,
-                next: state.durable,
-                millis: state.durable_millis,
-            };
-            (Arc::clone(segment), checkpoint)
-        })
+        due.then(|| (Arc::clone(segment), state.checkpoint_of(segment)))
+    }
+
+    /// For the leader, before it seals the last file: completes its sparse index. No sync follows, because only speed depends on it.
+    pub(super) fn finish_index(&self) {
+        let state = self.lock();
+        let last = state.segments.iter().rfind(|file| file.is_committed());
+        let last = last.filter(|file| !file.is_failed() && !file.summary().index.is_empty());
+        let Some(last) = last.cloned() else { return };
+        let checkpoint = state.checkpoint_of(&last);
+        drop(state);
+        self.write_advice(&last, &checkpoint);
+        last.summary().index = SparseIndex::default();
     }
 
     /// Writes a durable checkpoint: it vouches for the last batch, and the next start reads little. Then lets go of what
@@ -100,7 +113,7 @@ impl Shared {
         let Ok(file) = self.files.get(segment.id, &segment.path, Access::Write) else {
             return Ok(false);
         };
-        let block = checkpoint.encode();
+        let block = segment.checkpoint_block(checkpoint);
         let write = Write { position: CHECKPOINT_POSITION, bytes: &block };
         if let Err(error) = file.write_at(write.position, write.bytes) {
             tracing::warn!(path = %segment.path.display(), %error, "a checkpoint cannot be written");

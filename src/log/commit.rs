@@ -238,6 +238,7 @@ impl Shared {
         job.chunk.buffer.extend(padding).fill(0);
         let (file, begins) = match job.chunk.spare.take() {
             Some(reserved) => {
+                self.finish_index();
                 let spare = match reserved.open(&self.files).disk("open", &reserved.path) {
                     Ok(spare) => spare,
                     Err(error) => {
@@ -294,9 +295,9 @@ impl Shared {
 
     /// Writes a checkpoint that the commit's sync makes durable; where it cannot be written, recovery reads more. Through the
     /// page cache: it is on its way while the records are written, and a direct write of it would have to be waited for.
-    fn write_advice(&self, segment: &Segment, checkpoint: &Checkpoint) -> bool {
+    pub(super) fn write_advice(&self, segment: &Segment, checkpoint: &Checkpoint) -> bool {
         let written = self.files.get(segment.id, &segment.path, Access::Write).and_then(|file| {
-            let block = checkpoint.encode();
+            let block = segment.checkpoint_block(checkpoint);
             file.write_at(CHECKPOINT_POSITION, &block)?;
             file.begin_write_back(CHECKPOINT_POSITION, block.len());
             Ok(())

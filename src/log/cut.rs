@@ -127,6 +127,7 @@ impl Shared {
     }
 
     fn write_cut(self: &Arc<Self>, cut: Cut, spare: &Spare) -> Result<(), DiskError> {
+        self.finish_index();
         let kept = (!cut.is_reset).then(|| self.end_before(cut.at)).flatten();
         let segment = self.segment_behind(cut, spare, kept.map(|end| end.millis_before));
         let (fs, source) = (&*self.fs, &*self.source);

@@ -8,9 +8,10 @@ use super::{
 };
 use crate::clock::Clock;
 use crate::error::{Damage, DiskError, OpenError, Stopped};
-use crate::format::RECORDS_POSITION;
+use crate::format::checkpoint::Checkpoint;
 use crate::format::journal::Tag;
 use crate::format::name::LogName;
+use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION, index};
 use crate::fs::{FileSystem, Lock};
 use crate::permit::Gate;
 use crate::recovery::{
@@ -200,9 +201,24 @@ fn state(shared: &Shared, recovered: Recovered) -> State {
     state.lock = shared.peek().lock.clone();
     state.last_append = shared.clock.elapsed();
     if let Status::Open = state.status {
-        state.active = state.segments.back().cloned().map(Active::new);
+        state.active = state.segments.back().cloned().map(|last| resume(shared, last));
     }
     state
+}
+
+/// Goes on in the last file, and keeps what its sparse index has for the next checkpoint.
+fn resume(shared: &Shared, segment: Arc<Segment>) -> Active {
+    let (mut active, mut block) = (Active::new(segment), [0; BLOCK_LEN]);
+    if active.staged > active.index_from
+        && let Ok(file) = shared.fs.open_read(&active.segment.path)
+        && file.read_at(CHECKPOINT_POSITION, &mut block).is_ok()
+        && Checkpoint::parse(&block).is_some_and(|found| found.belongs_to(&active.segment.header()))
+    {
+        let end = active.staged;
+        let kept = index::entries(&block).take_while(|place| place.position < end);
+        kept.for_each(|place| active.add_to_index(place));
+    }
+    active
 }
 
 /// `end` is known of the last one only.

@@ -5,6 +5,7 @@ use super::state::Segment;
 use super::{Log, Record, Shared};
 use crate::error::ReadError;
 use crate::format::RECORDS_POSITION;
+use crate::format::index::SparseIndex;
 use crate::segment::{Range, RangeWalker, Segments, Sought, Stamps, TimeSeek};
 use crate::types::Offset;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -21,6 +22,8 @@ pub(super) struct Summary {
     pub(super) may_have_room: bool,
     /// A cut has dropped records that are still in the file.
     pub(super) was_cut: bool,
+    /// For its next checkpoint. Empty once it is sealed.
+    pub(super) index: SparseIndex,
 }
 
 impl Segment {

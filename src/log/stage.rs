@@ -10,6 +10,7 @@ use super::ticket::Dependency;
 use super::{Appended, NewRecord, Shared, Ticket};
 use crate::error::{AppendError, DiskContext, DiskError, PublishError};
 use crate::format::header::Origin;
+use crate::format::index::Place;
 use crate::format::name::segment_file;
 use crate::format::record::{self, RecordHeader, record_len};
 use crate::format::{BLOCK_LEN, Key, RECORDS_POSITION, WINDOW};
@@ -508,6 +509,9 @@ impl Shared {
         let key = Key::new(segment.log, segment.generation, segment.base);
         let out = chunk.buffer.extend(len_in_memory);
         record::encode(out, key, position, &header, new.headers, new.payload);
+        if position >= active.index_from {
+            active.add_to_index(Place { position, nth: header.relative.into() });
+        }
         // Once a file: the clock is no work for each record.
         active.begun.get_or_insert_with(|| (self.clock.elapsed(), position));
         active.staged += len;

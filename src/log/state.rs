@@ -12,6 +12,7 @@ use super::tail_block::TailBlock;
 use crate::error::{AppendError, CommitError, CommitFailure, DiskError, Outcome, Stopped};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::header::{Header, InUse, Origin};
+use crate::format::index::{Place, SparseIndex, next_entry_from};
 use crate::format::{BLOCK_LEN, RECORDS_POSITION};
 use crate::fs::{File, Lock};
 use crate::segment::{Cached, FileId};
@@ -80,6 +81,13 @@ impl Segment {
     pub(super) fn empty_checkpoint(&self) -> Checkpoint {
         let Self { generation, log, base: next, previous_millis: millis, .. } = *self;
         Checkpoint { generation, log, position: RECORDS_POSITION, next, millis }
+    }
+
+    /// The checkpoint with the file's sparse index.
+    pub(super) fn checkpoint_block(&self, checkpoint: &Checkpoint) -> [u8; BLOCK_LEN] {
+        let mut block = checkpoint.encode();
+        self.summary().index.put_into(&mut block);
+        block
     }
 
     pub(crate) fn durable(&self) -> u64 {
@@ -153,6 +161,8 @@ pub(crate) struct Active {
     pub(crate) checkpointing: bool,
     /// From this position on the next file is reserved early: from three quarters on.
     pub(crate) early_from: u64,
+    /// The next record from this position on gets an entry in the sparse index.
+    pub(super) index_from: u64,
     /// When the first record was staged in it in this life, and where that was.
     pub(crate) begun: Option<(Duration, u64)>,
     /// What the log had written lately when it began this file.
@@ -163,7 +173,9 @@ impl Active {
     /// A file in which staging begins at its durable end.
     pub(crate) fn new(segment: Arc<Segment>) -> Self {
         let (staged, early_from) = (segment.durable(), segment.capacity / 4 * 3);
+        segment.summary().index = SparseIndex::for_file(segment.capacity);
         Self {
+            index_from: next_entry_from(RECORDS_POSITION, segment.capacity),
             segment,
             staged,
             tail: if staged.is_multiple_of(BLOCK_LEN as u64) {
@@ -179,6 +191,11 @@ impl Active {
             begun: None,
             written_before: 0,
         }
+    }
+
+    pub(super) fn add_to_index(&mut self, place: Place) {
+        self.segment.summary().index.push(place);
+        self.index_from = next_entry_from(place.position, self.segment.capacity);
     }
 
     /// About what the log has written in the last minute, if this file is full by `now`.

@@ -83,6 +83,7 @@ impl Shared {
             self.source.give_back(spare);
             return (go_on(), Ok(()));
         }
+        self.finish_index();
         let segment = {
             let state = self.lock();
             let file = (spare.generation, spare.class, spare.capacity);

@@ -1,14 +1,14 @@
 //! Finds a record in a segment without reading those before it.
 //!
-//! A record's header has its offset, and a checksum that depends on its position. So a probe anywhere in the file can find the next
-//! record, and the search is an interpolation search. It only shortens a walk: whatever goes wrong, the walk begins earlier.
+//! The file's sparse index reaches as far as its last checkpoint. Behind that, and in files without an index, an interpolation search
+//! takes over: a record's header has its offset, and a checksum that depends on its position, so a probe anywhere can find the next
+//! record. Both only shorten a walk: whatever goes wrong, the walk begins earlier.
 
-use super::{Range, Segment, Segments};
+use super::{Range, Segment, Segments, Walker};
 use crate::format::checkpoint::Checkpoint;
+use crate::format::index::{self, Place};
 use crate::format::record::{self, HEADER_LEN};
-use crate::format::{
-    BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORD_ALIGN, RECORDS_POSITION, SECTOR_LEN,
-};
+use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORD_ALIGN, RECORDS_POSITION};
 use crate::fs::File;
 use crate::types::{Generation, Offset};
 use std::io;
@@ -18,15 +18,9 @@ const BLOCK: u64 = BLOCK_LEN as u64;
 const NEAR: u64 = 4 * BLOCK;
 /// A probe reads on so far, or further if all records are large.
 const PROBE: u64 = 16 << 10;
-/// The search gives up after so many bytes.
+/// The search gives up after so many bytes, at first and in all.
+const FIRST_READ_MAX: u64 = 6 * BLOCK;
 const READ_MAX: u64 = 1 << 20;
-
-/// Where a record begins, and its number in the segment.
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    position: u64,
-    nth: u64,
-}
 
 struct Search<'a> {
     file: &'a dyn File,
@@ -66,20 +60,36 @@ pub(crate) fn place_near<L: Segments>(
         probes: 0,
         read: 0,
     };
-    let mut sector = [0; SECTOR_LEN];
+    if search.guess().is_none() {
+        return (low.position, in_use.base);
+    }
+    // A place from which a short walk reaches the wanted record.
+    let mut near = (high.position <= index::UNINDEXED_MAX).then_some(low);
+    let mut block = [0; BLOCK_LEN];
     // A file that was sealed before the log was opened may end long before `high`. Its checkpoint is near that end.
-    if search.guess().is_some()
-        && file.read_at(CHECKPOINT_POSITION, &mut sector).is_ok()
-        && let Some(checkpoint) = Checkpoint::parse(&sector)
-        && checkpoint.is_of(generation, in_use.log, in_use.base, range.end_position)
-        && checkpoint.next <= range.end
+    if near.is_none()
+        && file.read_at(CHECKPOINT_POSITION, &mut block).is_ok()
+        && let Some(checkpoint) = Checkpoint::parse(&block)
+        && checkpoint.is_of(generation, in_use.log, in_use.base, u64::MAX)
     {
         let place = Place { position: checkpoint.position, nth: nth(checkpoint.next) };
-        search.may_end_early = place.nth <= search.wanted;
-        *(if search.may_end_early { &mut search.low } else { &mut search.high }) = place;
+        // A cut may have dropped what it vouches for.
+        if place.position <= high.position && place.nth <= high.nth {
+            search.may_end_early = place.nth <= search.wanted;
+            *(if search.may_end_early { &mut search.low } else { &mut search.high }) = place;
+        }
+        if index::entries(&block).next().is_some() && !search.may_end_early {
+            let before = index::entries(&block).take_while(|entry| entry.nth <= search.wanted);
+            near = Some(before.last().unwrap_or(low));
+        }
     }
-    // The walk reports an error if it needs those bytes.
-    let _ = search.run();
+    // The reader's walk reports an error if it needs those bytes.
+    if let Some(near) = near {
+        // Among records of similar sizes, a few probes come nearer than the index.
+        let _ = search.run(FIRST_READ_MAX);
+        search.walk_from(if near.nth > search.low.nth { near } else { search.low });
+    }
+    let _ = search.run(READ_MAX);
     (search.low.position, in_use.base.plus(search.low.nth))
 }
 
@@ -99,10 +109,10 @@ impl Search<'_> {
         is_far.then(|| (low.position + between * size, size))
     }
 
-    fn run(&mut self) -> io::Result<()> {
+    fn run(&mut self, read_max: u64) -> io::Result<()> {
         // Where a probe has found no record, as inside a large one, and how far before that the next one tries.
         let (mut halves, mut missed) = (false, None::<(u64, u64)>);
-        while let Some((guess, size)) = self.guess().filter(|_| self.read < READ_MAX) {
+        while let Some((guess, size)) = self.guess().filter(|_| self.read < read_max) {
             let (low, high) = (self.low, self.high);
             missed.take_if(|(at, _)| !(low.position..high.position).contains(at));
             let aim = match missed {
@@ -113,7 +123,7 @@ impl Search<'_> {
             };
             let from =
                 aim.min(high.position - BLOCK).max(low.position).next_multiple_of(RECORD_ALIGN);
-            let len = PROBE.max(2 * size);
+            let len = PROBE.max(2 * size).min(read_max - self.read);
             self.probes += 1;
             match self.first_in(from..high.position.min(from + len))? {
                 Some(found) if found.nth <= self.wanted => self.low = found,
@@ -132,6 +142,21 @@ impl Search<'_> {
             halves = is_slow && !halves && missed.is_none() && !self.may_end_early;
         }
         Ok(())
+    }
+
+    /// Passes over the records behind a place, if that place is right. An index lacks entries after a crash, so the walk is bounded.
+    fn walk_from(&mut self, entry: Place) {
+        let (start, end) = ((entry.position, Offset(entry.nth)), self.high.position);
+        let walker =
+            Walker::with_key(self.file, self.key, self.generation, Offset::ZERO, start, end);
+        let (mut walker, mut next) = (walker.read_ahead(32 << 10), entry);
+        while next.nth <= self.wanted
+            && next.position < entry.position + index::UNINDEXED_MAX
+            && let Ok(Ok(_)) = walker.skip()
+        {
+            self.low = next;
+            next = Place { position: walker.position(), nth: next.nth + 1 };
+        }
     }
 
     /// The first record that begins in this range. If that is before the wanted one, the furthest that its block tells of.
