@@ -157,6 +157,7 @@ fn act(
             Step::NewSegment(new) => {
                 let (header, in_use) = header_of(new, id, clock.unix_millis());
                 let spares = data.join("spares");
+                keep::make(fs, &spares, data)?;
                 carry::make(fs, &header, &in_use, new, &plan.dir, &spares)
                     .disk("make a new segment in", &plan.dir)?;
             }

@@ -27,7 +27,7 @@ pub(super) fn new_dir(fs: &dyn FileSystem, data: &Path, log: &str) -> Result<Pat
     Ok(path)
 }
 
-fn make(fs: &dyn FileSystem, dir: &Path, parent: &Path) -> Result<(), DiskError> {
+pub(super) fn make(fs: &dyn FileSystem, dir: &Path, parent: &Path) -> Result<(), DiskError> {
     match fs.create_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             // A link here would lead the copies out of the data directory.
