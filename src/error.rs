@@ -133,7 +133,8 @@ impl<T> DiskContext<T> for io::Result<T> {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stopped {
-    /// Bytes that were known durable are damaged. The log can be read up to the damage. `plimsoll-log repair` makes it writable again.
+    /// Bytes that were known durable are damaged. The log can be read up to the damage. `plimsoll-log repair` makes it writable again,
+    /// and so does [a cut](crate::Log::truncate_from) that drops the damage.
     #[error("the log is damaged and takes no appends: {0}")]
     Damaged(#[from] Damage),
     /// Recovery could neither write the tail again nor carry it into another file, or not make names durable. Nothing was cut.

@@ -1,14 +1,17 @@
 //! Drops records from the end of a log, for replicas. No stored record changes: a new segment's header says where the one before ends.
 
-use super::state::{Active, Segment, Status};
+use super::stage::mark_failed;
+use super::state::{Active, Segment, State, Status};
 use super::{Log, Shared};
-use crate::error::{DiskContext, DiskError, Stopped, TruncateError};
+use crate::error::{Damage, DiskContext, DiskError, Stopped, TruncateError};
 use crate::format::CHECKPOINT_POSITION;
 use crate::format::header::Origin;
 use crate::fs::Write;
 use crate::planted::{self, Fault};
+use crate::recovery::judge;
 use crate::segment::{Cut, Reuse, Spare, Want, install, rename_in};
 use crate::types::{Offset, SizeClass, WriteClass};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -23,6 +26,9 @@ impl Log {
     /// Staged records are committed first, and their tickets keep their results. Other appends wait. A crash leaves the log as it was
     /// before or as it is after. It takes one tiny file, on a full disk a reserved one. Blocks on several syncs.
     /// The file in which the log now ends is shortened, once no reader is in it.
+    ///
+    /// A [damaged](Stopped::Damaged) log takes appends again after a cut at its [durable end](Log::durable) or before. That drops the
+    /// intact records behind the damage too. Those may be gone also after a crash or an error.
     ///
     /// A [`Reader`](super::Reader) that has passed `offset` gets [`ReadError::Dropped`](crate::error::ReadError::Dropped).
     ///
@@ -45,6 +51,16 @@ impl Log {
     }
 }
 
+impl State {
+    const fn damage(&self) -> Option<&Damage> {
+        if let Status::Stopped(Stopped::Damaged(damage)) = &self.status {
+            Some(damage)
+        } else {
+            None
+        }
+    }
+}
+
 impl Shared {
     /// Runs `work` as the leader of a healthy log whose files have all its records. Those of the journal are written as `class`. The
     /// caller holds `pausing`.
@@ -53,7 +69,22 @@ impl Shared {
         class: WriteClass,
         work: impl FnOnce() -> Result<(), TruncateError>,
     ) -> Result<(), TruncateError> {
-        self.lock().is_paused = true;
+        self.paused_despite(None, class, work)
+    }
+
+    /// The same for a log that has stopped for `damage`. It goes on only if `work` succeeds.
+    fn paused_despite(
+        self: &Arc<Self>,
+        damage: Option<Damage>,
+        class: WriteClass,
+        work: impl FnOnce() -> Result<(), TruncateError>,
+    ) -> Result<(), TruncateError> {
+        let mut state = self.lock();
+        state.is_paused = true;
+        if damage.is_some() && state.damage().is_some() {
+            state.status = Status::Open;
+        }
+        drop(state);
         self.wait_for_journal();
         let written = self.write_out(self.lock(), class).map(drop);
         let mut state = self.lock();
@@ -72,6 +103,11 @@ impl Shared {
         drop(state);
         let result = ready.and_then(|()| work());
         let mut state = self.lock();
+        if let Some(damage) = damage.filter(|_| result.is_err())
+            && !matches!(state.status, Status::Stopped(_))
+        {
+            state = self.stop_quietly(state, damage.into());
+        }
         (state.leader, state.is_paused) = (false, false);
         self.announce(&mut state);
         self.wake_all(state);
@@ -80,10 +116,16 @@ impl Shared {
 
     fn cut(self: &Arc<Self>, mut cut: Cut) -> Result<(), TruncateError> {
         let _one_at_a_time = self.pausing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.paused(WriteClass::Coordination, || {
+        let state = self.lock();
+        let damage =
+            state.damage().filter(|_| cut.is_reset || cut.at <= state.confirmed()).cloned();
+        let is_damaged = damage.is_some();
+        drop(state);
+        self.paused_despite(damage, WriteClass::Coordination, || {
             let truncating = self.truncating.lock().unwrap_or_else(PoisonError::into_inner);
+            let hidden = if is_damaged { self.give_up_behind_damage()? } else { Vec::new() };
             let state = self.lock();
-            if !cut.is_reset && cut.at >= state.durable {
+            if !is_damaged && !cut.is_reset && cut.at >= state.durable {
                 return Ok(());
             }
             cut.is_reset |= cut.at <= state.head();
@@ -109,7 +151,7 @@ impl Shared {
                 .take(&want)
                 .map_err(Into::into)
                 .disk("take a segment file for", &self.dir)?;
-            let Err(error) = self.write_cut(cut, &spare) else { return Ok(()) };
+            let Err(error) = self.write_cut(cut, &spare, hidden) else { return Ok(()) };
             drop(truncating);
             // While the file has its old name, nothing was committed.
             if self.fs.metadata(&spare.path).is_ok() {
@@ -126,7 +168,31 @@ impl Shared {
         Ok(())
     }
 
-    fn write_cut(self: &Arc<Self>, cut: Cut, spare: &Spare) -> Result<(), DiskError> {
+    /// Forgets the journal's records behind the damage, and gives the files there, which recovery has not reached. None of them serves
+    /// again, and neither does the last known one, which may have the damage.
+    fn give_up_behind_damage(&self) -> Result<Vec<(PathBuf, Reuse)>, DiskError> {
+        let judged = judge(&*self.fs, &self.dir, None).map_err(io::Error::other);
+        let (files, id) = judged.disk("read", &self.dir)?;
+        if let Some(file) = files.iter().find(|file| Cut::of_file(&file.path).is_some()) {
+            let unfinished = io::Error::other("an earlier cut is unfinished, so repair the log");
+            return Err(DiskError::new("replace", &file.path, unfinished));
+        }
+        let mut state = self.lock();
+        let journaled = &mut state.journaled;
+        journaled.written_up_to(journaled.records.end());
+        // A start finishes only the cut of the log that the other files belong to.
+        state.id = id.or(state.id);
+        let last = state.segments.back().inspect(|last| mark_failed(last)).map(|last| last.base);
+        let hidden = files.into_iter().filter(|file| Some(file.name) > last);
+        Ok(hidden.map(|file| (file.path, Reuse::Never)).collect())
+    }
+
+    fn write_cut(
+        self: &Arc<Self>,
+        cut: Cut,
+        spare: &Spare,
+        hidden: Vec<(PathBuf, Reuse)>,
+    ) -> Result<(), DiskError> {
         self.finish_index();
         let kept = (!cut.is_reset).then(|| self.end_before(cut.at)).flatten();
         let segment = self.segment_behind(cut, spare, kept.map(|end| end.millis_before));
@@ -139,7 +205,7 @@ impl Shared {
         install(fs, spare, &segment.header(), &vouch, dirs, &cut.file_name(), rename)
             .disk("install", &segment.path)?;
         // Before any file goes, so that a reader which misses one knows why.
-        let replaced = self.go_on_in(segment, cut);
+        let replaced = [self.go_on_in(segment, cut), hidden].concat();
         if let Some(last) = self.lock().segments.iter().nth_back(1) {
             last.durable.store(
                 kept.map_or(last.len().max(last.durable()), |end| end.position),

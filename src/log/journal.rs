@@ -456,6 +456,10 @@ impl Journal {
 
     /// Says that a log's earlier entries no longer count. Blocks until that is durable.
     pub(super) fn void(self: &Arc<Self>, name: &LogName, tag: Tag) -> Result<(), DiskError> {
+        // A damaged journal takes no entries. It begins anew once no log needs it.
+        if matches!(self.log.peek().status, Status::Stopped(_)) {
+            self.write_all_out();
+        }
         let mut entries = NewEntry::marks(Kind::Cut, name, tag, Offset::ZERO);
         let (class, mut journal) = (WriteClass::Coordination, self.log.lock());
         let fail = |error| self.log.disk_error(error);
@@ -486,6 +490,11 @@ impl Journal {
         self.log.wait_for(journal, need, WriteClass::Recovery, caller).map(drop)
     }
 
+    fn write_all_out(self: &Arc<Self>) {
+        self.open_members().iter().for_each(|log| log.write_out_now());
+        self.keep_up();
+    }
+
     /// Lets the logs write out their records until an atomic commit fits again.
     fn make_room(self: &Arc<Self>, caller: Caller<'_>) -> Result<(), AppendError> {
         if let Caller::Polls(waker) = caller
@@ -497,8 +506,7 @@ impl Journal {
             return Err(AppendError::Busy);
         }
         if let Caller::Blocks = caller {
-            self.open_members().iter().for_each(|log| log.write_out_now());
-            self.keep_up();
+            self.write_all_out();
         }
         if self.held() < 2 * self.budget {
             return Ok(());

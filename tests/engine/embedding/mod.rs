@@ -1,6 +1,7 @@
 //! The engine as a program that embeds it meets it.
 
 mod cuts;
+mod damage;
 mod handles;
 mod journal;
 mod many_logs;
