@@ -39,8 +39,14 @@ fn a_log_is_written_read_verified_and_repaired() {
     assert_eq!(run(dir, "read data orders", 0), "first record\nsecond record\n");
     assert!(run(dir, "inspect data", 0).contains("orders"));
     assert!(run(dir, "verify data", 0).contains("clean"));
+    assert!(run(dir, "verify data/logs/orders", 0).contains("1 log, 1 file, 2 records"));
     damage(&dir.join(SEGMENT));
     assert!(run(dir, "verify data", 1).contains(SEGMENT));
+    assert!(run(dir, "verify data/logs/orders", 1).contains(SEGMENT));
+    // A copy may have left out the folders that have no records.
+    for name in ["data/spares", "data/quarantine"] {
+        fs::remove_dir_all(dir.join(name)).unwrap();
+    }
     run(dir, "repair data --yes", 0);
     assert!(run(dir, "verify data", 0).contains("clean"));
 }
@@ -71,7 +77,7 @@ fn a_brokers_directory_is_never_called_clean_or_repaired() {
 fn a_folder_of_logs_is_not_called_clean() {
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), "append data shop/orders", 0);
-    for line in ["inspect data/logs", "inspect data/logs/shop"] {
+    for line in ["inspect data/logs", "inspect data/logs/shop", "verify data/logs/shop"] {
         assert!(run(dir.path(), line, 2).contains("only holds other logs"));
     }
     assert!(run(dir.path(), "inspect data/spares", 2).contains("holds spare files"));

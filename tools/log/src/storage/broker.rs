@@ -21,6 +21,10 @@ pub struct Checks {
     pub balances: fn(&Path) -> Vec<QueueBalance>,
 }
 
+impl Checks {
+    pub(crate) const NONE: Self = Self { findings: |_| Vec::new(), balances: |_| Vec::new() };
+}
+
 /// What became of the messages of one queue.
 #[derive(Debug)]
 pub struct QueueBalance {
@@ -45,7 +49,7 @@ pub(crate) fn checks_for(dir: &Path, checks: Option<Checks>) -> Result<Checks, F
         );
         return Err(Failure::usage(sentence).with_file(dir));
     }
-    Ok(Checks { findings: |_| Vec::new(), balances: |_| Vec::new() })
+    Ok(Checks::NONE)
 }
 
 /// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.

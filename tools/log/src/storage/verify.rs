@@ -4,7 +4,7 @@ use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, rate, size, within};
 use crate::storage::broker::{Checks, checks_for};
-use crate::storage::inspect::{finding_json, settle, style, verdict};
+use crate::storage::inspect::{Kind, finding_json, kind, only_a_folder, settle, style, verdict};
 use clap::Args;
 use indicatif::ProgressBar;
 use plimsoll::fs::OsFileSystem;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Read everything in a data directory and check it
+/// Read everything in a data directory, or in one log, and check it
 ///
 /// Checks every header, every record and the order of the segments. It only reads, and works beside a running node. Files that a broker
 /// knows to be missing count as damage. For a single broker it also shows each queue's balance, and missing messages count as damage.
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll verify /var/lib/plimsoll")]
 pub struct Verify {
-    /// The data directory
+    /// The data directory, or a log's directory
     #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// How many files to read at a time; by default as many as there are processors
@@ -34,9 +34,12 @@ pub struct Verify {
 impl Verify {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool, checks: Option<Checks>) -> Result<(), Failure> {
-        let checks = checks_for(&self.dir, checks)?;
-        let start = Instant::now();
-        let work = Work::node(Arc::new(OsFileSystem), &self.dir, &settle);
+        let (start, fs) = (Instant::now(), Arc::new(OsFileSystem));
+        let (checks, work) = match kind(&self.dir) {
+            Kind::Log => (Checks::NONE, Work::log(fs, &self.dir, &settle)),
+            Kind::Folder => return Err(only_a_folder(&self.dir)),
+            _ => (checks_for(&self.dir, checks)?, Work::node(fs, &self.dir, &settle)),
+        };
         let progress = bar(&work, as_json);
         let fail = |error| Failure::io("start a thread for", self.dir.display(), &error);
         // The first error of printing; the others would be the same.

@@ -60,10 +60,7 @@ impl Inspect {
                 ),
             )
             .with_file(&self.path)),
-            Kind::Folder => Err(Failure::usage(format!(
-                "{} only holds other logs or folders: name the directory of one log, or the data directory",
-                self.path.display()
-            ))),
+            Kind::Folder => Err(only_a_folder(&self.path)),
             Kind::Spares => Err(Failure::usage(format!(
                 "{} holds spare files, not a log: name one file, or give the data directory to `pool`",
                 self.path.display()
@@ -165,8 +162,15 @@ impl Inspect {
     }
 }
 
+pub(super) fn only_a_folder(path: &Path) -> Failure {
+    Failure::usage(format!(
+        "{} only holds other logs or folders: name the directory of one log, or the data directory",
+        path.display()
+    ))
+}
+
 /// What a path is taken for.
-enum Kind {
+pub(super) enum Kind {
     File,
     Log,
     /// It has only folders. As an empty log it would be called clean.
@@ -180,7 +184,7 @@ enum Kind {
 
 /// A directory with `LAYOUT` or `logs` in it is a data directory, one with segment files a log's. What is no directory, or cannot
 /// be listed, is for the look at files to tell.
-fn kind(path: &Path) -> Kind {
+pub(super) fn kind(path: &Path) -> Kind {
     match OsFileSystem.metadata(path) {
         Ok(found) if found.kind == FileKind::Directory => {}
         _ => return Kind::File,
