@@ -263,6 +263,14 @@ impl<M: Machine> Slot<M> {
                     asked.events.push(Event::Failed { log: slot.log, why: why.clone() });
                     (slot.stage, slot.failure, slot.loss) = (Stage::Lost(term), Some(why), None);
                 }
+                (Stage::Busy, Outcome::Opened(Err(Unopened::BeyondRepair(why)))) => {
+                    let why = format!(
+                        "{why}; {} is lost too, so nothing tells how this node has voted: replace this node with an empty one",
+                        slot.log.ends()
+                    );
+                    asked.events.push(Event::BeyondRepair(why.clone()));
+                    (slot.stage, slot.failure) = (Stage::Closed(Duration::MAX), Some(why));
+                }
                 (Stage::Busy, Outcome::Opened(Ok(store))) => {
                     let mut store = *store;
                     slot.loss = None;

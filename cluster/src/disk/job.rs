@@ -53,6 +53,8 @@ pub(crate) enum Unopened {
     Disk(DiskFault),
     /// It lacks what it has held, or may. Its copy was in no term after this one.
     Lost(u64, String),
+    /// The same for the meta group's log, with its note gone too.
+    BeyondRepair(String),
 }
 
 impl From<DiskFault> for Unopened {
@@ -177,6 +179,8 @@ fn open(disk: &dyn Disk, log: LogId, loss: Option<Loss>) -> Result<Store, Unopen
     // Without a note, nobody knows how this copy has voted.
     let lost = |why: String| match noted {
         Some(ends) => Unopened::Lost(ends.term, why),
+        None if log.group == GroupId::Meta => Unopened::BeyondRepair(why),
+        // A crash in the deletion of a shard's copy leaves this too.
         None => DiskFault::Failed(why).into(),
     };
     let mut store = match load(disk, log, &bases) {

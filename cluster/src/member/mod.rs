@@ -67,6 +67,8 @@ pub enum Event {
     Decided(Request, Result<u64, RequestError>),
     /// A copy has stopped. It is opened again in a second, or repaired if it has lost entries.
     Failed { log: LogId, why: String },
+    /// This node can never take part again, for this reason.
+    BeyondRepair(String),
     /// This node has left the cluster, and does nothing any more.
     Left,
 }

@@ -1,6 +1,7 @@
 //! The one task that owns a member. It never blocks: jobs and frames go to tasks of their own.
 
 use super::ProposeError;
+use super::greeting::Greeter;
 use super::jobs::Jobs;
 use super::links::{Arrived, Links};
 use crate::disk::Done;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinError;
 
@@ -33,6 +35,7 @@ pub(super) enum Call<M> {
 pub(super) struct Driver<M> {
     member: Member<M>,
     links: Links,
+    greeter: Arc<Greeter>,
     jobs: Jobs,
     proposers: BTreeMap<ShardId, VecDeque<(Position, Proposer)>>,
     requesters: BTreeMap<Request, Requester>,
@@ -46,10 +49,11 @@ impl<M: Machine> Driver<M> {
         member: Member<M>,
         engine: Node,
         links: Links,
+        greeter: Arc<Greeter>,
         revision: watch::Sender<u64>,
     ) -> Self {
         let (jobs, (proposers, requesters)) = (Jobs::new(engine), Default::default());
-        Self { member, links, jobs, proposers, requesters, revision, is_ending: false }
+        Self { member, links, greeter, jobs, proposers, requesters, revision, is_ending: false }
     }
 
     /// Until it is stopped, its node has left, or nobody can call it any more.
@@ -148,6 +152,10 @@ impl<M: Machine> Driver<M> {
             }
             Event::Failed { log, why } => {
                 tracing::warn!(%log, why, "a copy has stopped")
+            }
+            Event::BeyondRepair(why) => {
+                self.greeter.known().refusal = Some(why);
+                self.is_ending = true;
             }
             Event::Left => {
                 tracing::info!("this node has left the cluster");

@@ -177,7 +177,7 @@ impl<M: Machine + Send + 'static> Running<M> {
         let (member, (told, revision)) =
             (Member::new(start, SystemClock.elapsed(), make).within(buffers), watch::channel(0));
         let failures = links.failures.clone();
-        let driver = Driver::new(member, engine.clone(), links, told);
+        let driver = Driver::new(member, engine.clone(), links, greeter.clone(), told);
         let (calls, called) = mpsc::channel(1_024);
         let ((life, runs), stop) = (watch::channel(()), calls.downgrade());
         tokio::spawn(async move {
@@ -242,7 +242,7 @@ impl<M: Machine + Send + 'static> Running<M> {
         links::failure(&self.failures, address, Some(Wanted::Node(node))).is_some()
     }
 
-    /// Why it has ended by itself: its directory is a copy, or it has founded a second cluster.
+    /// Why it has ended by itself: its directory is a copy or beyond repair, or it has founded a second cluster.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
         self.dialer.greeter.known().refusal.clone()

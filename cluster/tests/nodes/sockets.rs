@@ -135,6 +135,29 @@ async fn one_node_grows_to_three_and_outlives_its_founder() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_lost_its_meta_log_and_the_note_of_it_ends_and_says_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _) = start(dir.path(), &[]).await;
+    request(&node, Command::AddShard(SHARD, node.id())).await;
+    node.stop().await;
+    for log in ["logs/cluster/meta", "logs/cluster/ends/meta"] {
+        for file in std::fs::read_dir(dir.path().join(log)).unwrap() {
+            let file = std::fs::File::options().write(true).open(file.unwrap().path());
+            file.unwrap().set_len(4_096).unwrap();
+        }
+    }
+    for _ in 0..2 {
+        let (node, _) = start(dir.path(), &[]).await;
+        tokio::time::timeout(Duration::from_secs(20), node.ended()).await.unwrap();
+        let said = node.refusal().unwrap();
+        assert!(
+            said.contains("logs/cluster/meta/") && said.contains("replace this node"),
+            "{said}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_join_is_told_why() {
     let dir = tempfile::tempdir().unwrap();
     let (first, address) = start(&dir.path().join("1"), &[]).await;

@@ -160,6 +160,7 @@ impl World {
                     "{log} fails: {why}"
                 );
             }
+            Event::BeyondRepair(why) => panic!("no fault harms a log and its note: {why}"),
             Event::Left => self.lose(at),
         }
     }
