@@ -128,7 +128,7 @@ fn after_a_crash_or_a_failed_call_at_any_step_the_cut_can_be_repeated() {
             let (_node, log) = start(&fs);
             let found = contents(&log);
             assert!(found == Vec::from_iter(0..at) || found == Vec::from_iter(0..end), "{case}");
-            assert!(result.is_err() || is_crash || found.len() == at.into(), "{case}");
+            assert!(result.is_err() || is_crash || found.len() == usize::from(at), "{case}");
             log.truncate_from(Offset(at.into())).unwrap();
             check_goes_on(&fs, &log, &Vec::from_iter(0..at), &case);
         }
