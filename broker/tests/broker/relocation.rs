@@ -13,7 +13,7 @@ const SOON: Duration = testkit::PATIENCE;
 const FEW_FILES: u64 = 6 * (64 << 10);
 
 async fn declare(broker: &Broker, queue: &QueueName) {
-    let settings = QueueSettings { max_attempts: 3, lease_ms: 600_000, ..Default::default() };
+    let settings = QueueSettings { max_attempts: 3, lease_ms: 600_000, ..common::no_backoff() };
     broker.declare(queue, settings, None).await.unwrap();
 }
 
