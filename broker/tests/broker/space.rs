@@ -160,7 +160,8 @@ async fn an_empty_queue_gives_its_large_files_back() {
     let clock = Arc::new(Clock::new(0));
     let start = || {
         let mut options = on_disk(&fs);
-        options.node.segment_size = 1 << 20;
+        // With the journal, these messages would be finished before they need a file.
+        (options.node.segment_size, options.node.journal) = (1 << 20, false);
         options.clock = Some(Arc::<Clock>::clone(&clock));
         Broker::start(options)
     };
