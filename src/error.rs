@@ -251,7 +251,7 @@ pub enum TruncateError {
     #[error(transparent)]
     Stopped(#[from] Stopped),
     /// A disk call failed. After `truncate_before` the records are gone for readers all the same; the files go with a later truncation,
-    /// or a restart brings them back. After `truncate_from` and `reset` nothing was dropped.
+    /// or a restart brings them back. After `truncate_from` and `reset` no readable record was dropped.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Retention could not read how old records are. Its limit on size was applied.

@@ -33,7 +33,8 @@ impl Log {
     /// A [`Reader`](super::Reader) that has passed `offset` gets [`ReadError::Dropped`](crate::error::ReadError::Dropped).
     ///
     /// # Errors
-    /// [`TruncateError::Disk`] if nothing was dropped. If the log has [failed](Stopped::Failed), open it again to see whether they were.
+    /// After [`TruncateError::Disk`] no readable record was dropped. If the log has [failed](Stopped::Failed), open it again to see
+    /// where it ends.
     pub fn truncate_from(&self, offset: Offset) -> Result<(), TruncateError> {
         self.shared.cut(Cut { at: offset, is_reset: false })
     }

@@ -16,13 +16,14 @@ use crate::permit::Permit;
 use crate::recovery::journal::{JournalRecord, Position};
 use crate::types::{LogName, Offset, WriteClass};
 use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// Logs share the journal from this score on, until it is 0 again. An append scores [`OVERLAP`] if two other logs wait for the disk, and
-/// loses one otherwise.
+/// Logs share the journal from this score on, until it is 0 again. A log that begins to wait for the disk scores [`OVERLAP`] if two
+/// others wait too, and loses one otherwise.
 const SHARES_FROM: u32 = 32;
 const SCORE_MAX: u32 = 256;
 const OVERLAP: u32 = 4;
@@ -32,6 +33,9 @@ const APPEND_MAX: (u64, usize) = (128 << 10, 1024);
 
 /// Small records share blocks of memory of this size.
 const BLOCK: usize = 64 << 10;
+
+/// A list with an item for each log or record of a commit.
+pub(super) type Few<T> = SmallVec<[T; 2]>;
 
 /// When ordinary appends use the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +70,8 @@ pub(super) struct Entries {
     pub(super) appends: VecDeque<(Offset, Weak<Shared>, Offset)>,
     /// The encoded label of the last entry; empty if that is not known.
     pub(super) last_label: Vec<u8>,
+    /// Buffers for the headers and the label of the next entries, kept to save allocations.
+    pub(super) buffers: (Vec<u8>, Vec<u8>),
     /// The number of the entry at offset 0. Offsets begin again when the journal is cleared, and numbers do not.
     pub(super) first_number: u64,
     /// Behind all entries that were ever staged.
@@ -252,7 +258,7 @@ impl Journal {
         }
     }
 
-    /// Lets the next few hundred small appends use it, even if no other log is busy.
+    /// Lets the next few hundred small commits use it, even if no other log is busy.
     pub(super) fn prefer(&self) {
         self.set_score(SCORE_MAX);
     }
@@ -319,7 +325,7 @@ impl Journal {
             {
                 earlier.wait(caller)?;
             }
-            let mut states = Vec::from_iter(parts.iter().map(|part| part.log.lock()));
+            let mut states = Few::from_iter(parts.iter().map(|part| part.log.lock()));
             for (at, Part { log, batch, .. }) in parts.iter().enumerate() {
                 let need = log.need_for_journal(&mut states[at], batch, permit.class())?;
                 if !matches!(need, Need::Nothing) {
@@ -330,7 +336,7 @@ impl Journal {
                 }
             }
             let mut entries =
-                Vec::with_capacity(parts.iter().map(|part| part.batch.records.len()).sum());
+                Few::with_capacity(parts.iter().map(|part| part.batch.records.len()).sum());
             for (part, state) in parts.iter_mut().zip(&mut states) {
                 part.appended.first = state.tail();
                 part.log.new_entries(state, part.batch, &mut entries)?;
@@ -396,9 +402,9 @@ impl Journal {
     ) -> Result<Result<Dependency, Need>, AppendError> {
         let Entries { first_number, end, needed_from, .. } = journal.entries;
         let mut at = Position { number: first_number + journal.next.0, bytes: end.bytes };
-        let (mut headers, mut ends) =
-            (Vec::with_capacity(128 * entries.len()), Vec::with_capacity(entries.len()));
-        let (mut last_label, count) = (journal.entries.last_label.clone(), entries.len());
+        let (mut headers, mut last_label) = std::mem::take(&mut journal.entries.buffers);
+        last_label.clone_from(&journal.entries.last_label);
+        let (mut ends, count) = (Few::with_capacity(entries.len()), entries.len());
         for (nth, NewEntry { kind, name, tag, offset, record }) in entries.iter_mut().enumerate() {
             let (continues, is_continued) = (nth > 0, nth + 1 < count);
             let label = Label {
@@ -429,8 +435,8 @@ impl Journal {
             payload: entry.record.bytes(),
         });
         let (records, millis) = (
-            Vec::from_iter(records),
-            Vec::from_iter(entries.iter().map(|entry| entry.record.millis)),
+            Few::from_iter(records),
+            Few::from_iter(entries.iter().map(|entry| entry.record.millis)),
         );
         let terms = Terms { first: None, millis: &millis };
         let batch = Batch::check(&records, terms, self.log.ladder().room_max())?;
@@ -442,7 +448,12 @@ impl Journal {
             need => return Ok(Err(need)),
         }
         let staged = self.log.stage(journal, &batch, class, permit)?;
-        (journal.entries.last_label, journal.last_append) = (last_label, self.log.clock.elapsed());
+        drop(records);
+        headers.clear();
+        headers.shrink_to(BLOCK);
+        std::mem::swap(&mut journal.entries.last_label, &mut last_label);
+        journal.entries.buffers = (headers, last_label);
+        journal.last_append = self.log.clock.elapsed();
         journal.entries.end = Position { number: at.number.max(end.number), ..at };
         if journal.entries.held() >= self.budget {
             self.has_room.store(false, Relaxed);

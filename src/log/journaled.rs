@@ -2,8 +2,8 @@
 //!
 //! Only one of the two ways has unconfirmed records at a time. So a crash never leaves a record without those before it.
 
-use super::journal::{Journal, Member, NewEntry};
-use super::place::{Fit, fit};
+use super::journal::{Few, Journal, Member, NewEntry};
+use super::place::{Fit, certain_room, fit};
 use super::stage::{Batch, Caller, Need, Terms, usable};
 use super::state::{State, Status};
 use super::ticket::Dependency;
@@ -33,6 +33,8 @@ pub(super) struct Journaled {
     pub(super) confirmed: Offset,
     /// What the records take in a file.
     pub(super) bytes: u64,
+    /// No record takes more.
+    longest: u64,
     /// The newest append, until it is confirmed.
     pub(super) pending: Option<Dependency>,
     /// A commit of its entries has failed. They could come back until the journal has healed, so their offsets are not free yet.
@@ -60,7 +62,8 @@ impl Journaled {
     /// As a start finds them.
     pub(super) fn recovered(records: JournalRecords, now: Duration) -> Self {
         let bytes = records.list.iter().map(JournalRecord::len).sum();
-        Self { confirmed: records.end(), bytes, records, since: now, ..Self::default() }
+        let longest = records.list.iter().map(JournalRecord::len).max().unwrap_or(0);
+        Self { confirmed: records.end(), bytes, longest, records, since: now, ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -204,7 +207,9 @@ impl Shared {
         if left.is_some_and(|(_, left)| bytes <= left) || self.can_wait_for_file(state, bytes) {
             return Ok(Need::Nothing);
         }
-        if usable(&state.reserved, class).next().is_some_and(|(_, room)| bytes <= room) {
+        // Laying out all its records again would make each append slower than the one before.
+        let longest = batch.lens().fold(state.journaled.longest, u64::max);
+        if bytes <= certain_room(left, usable(&state.reserved, class), longest) {
             return Ok(Need::Nothing);
         }
         let earlier = state.journaled.records.from(state.next).map(|(_, record)| record.len());
@@ -232,7 +237,7 @@ impl Shared {
         &'a self,
         state: &mut State,
         batch: &Batch<'_>,
-        entries: &mut Vec<NewEntry<'a>>,
+        entries: &mut Few<NewEntry<'a>>,
     ) -> Result<(), AppendError> {
         let id = match state.id {
             Some(id) => id,
@@ -269,12 +274,13 @@ impl Shared {
             journal.members().logs.insert(self.name.clone(), Member::Open(Arc::downgrade(self)));
         }
         if journaled.is_empty() {
-            (journaled.records.first, journaled.since) = (tail, now);
+            (journaled.records.first, journaled.since, journaled.longest) = (tail, now, 0);
             journaled.records.tag = state.id.map(Tag::of).unwrap_or_default();
         }
         for record in records {
             journaled.records.newest = journaled.records.newest.max(Some(record.at.number));
             journaled.bytes += record.len();
+            journaled.longest = journaled.longest.max(record.len());
             journaled.records.list.push_back(record);
         }
         journaled.pending = Some(staged.clone());

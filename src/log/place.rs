@@ -150,6 +150,17 @@ pub(crate) fn fit(
     Fit::Begins(begun)
 }
 
+/// So many bytes of records [`fit`] in any order, if none is longer than `longest`: less than that stays unused in each file but the last.
+pub(crate) fn certain_room(
+    active: Option<(SizeClass, u64)>,
+    reserved: impl IntoIterator<Item = (SizeClass, u64)>,
+    longest: u64,
+) -> u64 {
+    let rooms = reserved.into_iter().map(|(_, room)| room).take_while(|room| *room >= longest);
+    let left = active.map_or(0, |(_, left)| left);
+    rooms.fold(left, |before, room| before.saturating_sub(longest) + room)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -177,6 +188,24 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn records_within_the_certain_room_fit() {
+        let (mut random, mut across_files) = (fastrand::Rng::with_seed(1), 0);
+        for _ in 0..20_000 {
+            let file = |random: &mut fastrand::Rng| (SizeClass::Tiny, random.u64(0..100));
+            let active = random.bool().then(|| file(&mut random));
+            let reserved = Vec::from_iter((0..random.usize(0..4)).map(|_| file(&mut random)));
+            let lens = Vec::from_iter((0..random.usize(1..12)).map(|_| random.u64(1..40)));
+            let longest = lens.iter().copied().max().unwrap_or(0);
+            if lens.iter().sum::<u64>() <= certain_room(active, reserved.clone(), longest) {
+                let fit = fit(&LADDER, active, reserved.clone(), lens.clone());
+                assert!(matches!(fit, Fit::Begins(_)), "{active:?} {reserved:?} {lens:?}");
+                across_files += u32::from(matches!(fit, Fit::Begins(2..)));
+            }
+        }
+        assert!(across_files > 100, "{across_files}");
     }
 
     #[test]
