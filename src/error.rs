@@ -133,8 +133,8 @@ impl<T> DiskContext<T> for io::Result<T> {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stopped {
-    /// Bytes that were known durable are damaged. The log can be read up to the damage. `plimsoll-log repair` makes it writable again,
-    /// and so does [a cut](crate::Log::truncate_from) that drops the damage.
+    /// Bytes that were known durable are damaged. The log can be read up to the damage. [A repair](crate::Log::repair) makes it
+    /// writable again, and so does [a cut](crate::Log::truncate_from) that drops the damage.
     #[error("the log is damaged and takes no appends: {0}")]
     Damaged(#[from] Damage),
     /// Recovery could neither write the tail again nor carry it into another file, or not make names durable. Nothing was cut.
@@ -150,6 +150,25 @@ pub enum Stopped {
     /// The log was deleted.
     #[error("the log was deleted")]
     Deleted,
+}
+
+/// Why [`Log::repair`](crate::Log::repair) has not repaired a log.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordRepairError {
+    /// A file is missing, cut short or without its header, or over 16 MiB in a row are lost. That needs
+    /// [the offline repair](crate::repair), or [a cut](crate::Log::truncate_from).
+    #[error("{0}; this cannot be repaired in place")]
+    NotInPlace(Damage),
+    /// The replacements are not as long as the damaged records.
+    #[error("{0}; the replacements do not fit into its place")]
+    WrongLength(Damage),
+    /// The log takes no writes. Open it again, and repeat the repair.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+    /// A disk call failed. After a failed write the log has stopped.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
 }
 
 /// Why an append was not staged. Nothing of it was written, and nothing of it will ever be read.

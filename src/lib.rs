@@ -82,11 +82,13 @@ pub use {format::headers, format::record::RecordHeader, recovery::RecoveryReport
 
 pub use limits::{Limits, LimitsError, PoolLimits, Size};
 pub use log::{
-    AppendFuture, Appended, AtomicCommit, Commit, CommitStats, Dependency, Log, LogBytes,
-    LogOptions, NewRecord, Reader, Record, Retention, SegmentView, Ticket, Truncated,
+    AppendFuture, Appended, AtomicCommit, Commit, CommitStats, DamageStats, DamagedRecord,
+    Dependency, Log, LogBytes, LogOptions, NewRecord, Reader, Record, Replacement, Retention,
+    SegmentView, Ticket, Truncated,
 };
 pub use node::{
     Attention, Node, NodeBuilder, NodeOptions, NodeStats, Pressure, PressureChanges, PrivateLog,
+    Scrub,
 };
 pub use permit::{LimitReason, Limited};
 pub use pool::{Allowance, PoolStats, Reserve, SpareBudget};

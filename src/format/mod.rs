@@ -5,6 +5,7 @@
 
 pub mod checkpoint;
 pub(crate) mod checksum;
+pub(crate) mod correct;
 pub mod header;
 pub mod headers;
 pub(crate) mod index;

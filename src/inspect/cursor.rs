@@ -8,6 +8,7 @@ use crate::format::record::{
     self, BodyCrc, GENERATION_AT, HEADER_LEN, Parsed, RecordError, RecordHeader,
 };
 use crate::format::{Key, RECORD_ALIGN, RECORDS_POSITION, u16_at};
+use crate::segment::{Body, Examined, examine};
 use crate::types::Generation;
 use std::io;
 
@@ -109,6 +110,15 @@ impl Cursor {
         }
         self.seek(at.end(), self.next + 1);
         Ok(Next::Record(at))
+    }
+
+    /// The record at a stop, if flipped bits in its header and its body explain that.
+    pub(crate) fn examine(&self) -> io::Result<Option<Examined>> {
+        // As in the window, what the device does not give back is no record.
+        let read_at = |at, into: &mut [u8]| self.window.read_whole(at, into).or(Ok(0));
+        let (frame, place) = ((self.frame.key, self.frame.generation), (self.position, self.next));
+        Ok(examine(read_at, frame, place, self.window.end())?
+            .filter(|found| found.body != Body::Damaged))
     }
 
     /// The whole record at a place where there was a valid one; `None` if it is not what it was.

@@ -7,11 +7,12 @@ use super::view::LOOKS_MAX;
 use crate::error::{Damage, DiskContext, DiskError};
 use crate::format::journal::{DIR, END_FILE, END_LEN, Tag, parse_end};
 use crate::format::name::parse_segment_file;
-use crate::format::record::HEADER_LEN;
+use crate::format::record::{HEADER_LEN, Parsed};
 use crate::fs::{DirEntry, FileSystem};
 use crate::planted::{self, Fault};
 use crate::recovery;
 use crate::recovery::journal::{JournalRecords, Replay};
+use crate::segment::{Body, Examined};
 use crate::types::{LogId, Offset};
 use std::io;
 use std::ops::Range;
@@ -63,7 +64,7 @@ fn list_if_there(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DirEntry>, DiskE
 }
 
 /// The journal has had all entries before this number.
-fn noted_end(fs: &dyn FileSystem, data: &Path) -> Result<u64, DiskError> {
+pub(crate) fn noted_end(fs: &dyn FileSystem, data: &Path) -> Result<u64, DiskError> {
     let (path, mut bytes) = (data.join(END_FILE), [0; END_LEN]);
     match fs.open_read(&path).and_then(|file| file.read_at(0, &mut bytes)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
@@ -117,6 +118,7 @@ impl JournalView {
         }
         // Only the checkpoint shows that the last entry was durable.
         let last = recovery::look(fs, &dir).ok().and_then(|look| look.damage?.offset);
+        let durable = noted.max(last.map_or(0, |last| last.0 + 1));
         view.replay = Replay::new(files.first().map_or(0, |(.., base)| base.0));
         for (at, (path, previous_end, base)) in files.iter().enumerate() {
             view.replay.skip_to(previous_end.0, false);
@@ -127,7 +129,9 @@ impl JournalView {
                 // A running node frees only what the logs' files hold.
                 Err(error) if error.io().kind() == io::ErrorKind::NotFound => {}
                 Ok(None) => {}
-                Ok(Some(cursor)) => view.read_file(cursor, base.0, end).disk("read", path)?,
+                Ok(Some(cursor)) => {
+                    view.read_file(cursor, base.0, end, durable).disk("read", path)?
+                }
                 Err(error) => return Err(error),
             }
             view.replay.forget_written();
@@ -172,8 +176,14 @@ impl JournalView {
         logs.filter_map(Path::parent).find(is_it).map(Path::to_path_buf)
     }
 
-    /// Reads up to the entry `end`. The last file ends at the first gap that no later record calls durable.
-    fn read_file(&mut self, mut cursor: Cursor, base: u64, end: Option<u64>) -> io::Result<()> {
+    /// Reads up to the entry `end`. The last file ends at the first gap from the entry `durable` on that no later record calls durable.
+    fn read_file(
+        &mut self,
+        mut cursor: Cursor,
+        base: u64,
+        end: Option<u64>,
+        durable: u64,
+    ) -> io::Result<()> {
         let (mut ends, mut searched_from) = (Vec::new(), None);
         while end.is_none_or(|end| base + cursor.next_relative() < end) {
             let (position, expected) = (cursor.position(), cursor.next_relative());
@@ -187,11 +197,16 @@ impl JournalView {
                         headers,
                         &rest[..at.header.payload_len as usize],
                         at.header.millis,
+                        false,
                     );
                     ends.push((at.end(), self.replay.end.number));
                 }
                 // It then looks here again, because a running node may have written meanwhile.
-                Next::Stop(_) if end.is_none() && searched_from != Some(position) => {
+                Next::Stop(_)
+                    if end.is_none()
+                        && base + expected >= durable
+                        && searched_from != Some(position) =>
+                {
                     let mut from = *searched_from.insert(position);
                     while let Some(at) = cursor.find(from)? {
                         from = at.end();
@@ -199,6 +214,13 @@ impl JournalView {
                     if cursor.claim().is_none_or(|(claim, _)| claim <= position) {
                         break;
                     }
+                }
+                Next::Stop(_) if let Some(found) = cursor.examine()? => {
+                    let Examined { parsed: Parsed { header, .. }, headers, payload, body } = found;
+                    self.replay.skip_to(base + expected, false);
+                    self.replay.take(&headers, &payload, header.millis, body == Body::Corrected);
+                    cursor.seek(position + header.record_len(), expected + 1);
+                    ends.push((cursor.position(), self.replay.end.number));
                 }
                 Next::Stop(_) => match cursor.find_fitting(position, expected, &mut 0)? {
                     Some(at) => cursor.seek(at.position, at.header.relative.into()),

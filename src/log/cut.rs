@@ -53,7 +53,7 @@ impl Log {
 }
 
 impl State {
-    const fn damage(&self) -> Option<&Damage> {
+    pub(super) const fn damage(&self) -> Option<&Damage> {
         if let Status::Stopped(Stopped::Damaged(damage)) = &self.status {
             Some(damage)
         } else {
@@ -65,21 +65,21 @@ impl State {
 impl Shared {
     /// Runs `work` as the leader of a healthy log whose files have all its records. Those of the journal are written as `class`. The
     /// caller holds `pausing`.
-    pub(super) fn paused(
+    pub(super) fn paused<E: From<Stopped> + From<DiskError>>(
         self: &Arc<Self>,
         class: WriteClass,
-        work: impl FnOnce() -> Result<(), TruncateError>,
-    ) -> Result<(), TruncateError> {
+        work: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
         self.paused_despite(None, class, work)
     }
 
     /// The same for a log that has stopped for `damage`. It goes on only if `work` succeeds.
-    fn paused_despite(
+    fn paused_despite<E: From<Stopped> + From<DiskError>>(
         self: &Arc<Self>,
         damage: Option<Damage>,
         class: WriteClass,
-        work: impl FnOnce() -> Result<(), TruncateError>,
-    ) -> Result<(), TruncateError> {
+        work: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut state = self.lock();
         state.is_paused = true;
         if damage.is_some() && state.damage().is_some() {
@@ -122,7 +122,7 @@ impl Shared {
             state.damage().filter(|_| cut.is_reset || cut.at <= state.confirmed()).cloned();
         let is_damaged = damage.is_some();
         drop(state);
-        self.paused_despite(damage, WriteClass::Coordination, || {
+        self.paused_despite::<TruncateError>(damage, WriteClass::Coordination, || {
             let truncating = self.truncating.lock().unwrap_or_else(PoisonError::into_inner);
             let hidden = if is_damaged { self.give_up_behind_damage()? } else { Vec::new() };
             let state = self.lock();

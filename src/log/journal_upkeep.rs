@@ -10,7 +10,7 @@ use crate::format::journal::{END_FILE, Kind, OVERHEAD_MAX, Tag, encode_end};
 use crate::format::name::parse_segment_file;
 use crate::planted::{self, Fault};
 use crate::recovery::journal::{JournalRecords, Position, Replay};
-use crate::recovery::sync_dirs;
+use crate::recovery::{self, sync_dirs};
 use crate::segment::Reuse;
 use crate::types::{Level, LogName, Offset, WriteClass};
 use bytes::Bytes;
@@ -84,6 +84,7 @@ impl Journal {
     /// `read` gives the entries and the deleted logs, and says whether it has left out entries of logs that are missing.
     pub(crate) fn load(
         &self,
+        noted_end: u64,
         read: impl FnOnce() -> Result<(Replay, Vec<(u64, u64)>, bool), OpenError>,
     ) -> Result<(), OpenError> {
         let _alone = self.upkeep.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,7 +93,15 @@ impl Journal {
             return Ok(());
         }
         let sync_names = || sync_dirs(&*self.log.fs, [self.log.dir.as_path()]);
-        let (mut state, _) = self.log.recover(sync_names, |_| {})?;
+        // Recovery would take damage to the last commit for a torn write, and remove it.
+        let check_end = |look: &mut recovery::Look| {
+            if look.end().next.0 < noted_end {
+                look.note_damage_at_end(format!(
+                    "the entries end here, and {END_FILE} says {noted_end}"
+                ));
+            }
+        };
+        let (mut state, _) = self.log.recover(sync_names, check_end)?;
         if let Status::Stopped(Stopped::Damaged(damage)) = &state.status {
             tracing::error!(%damage, "the journal is damaged; its other entries are used");
         }

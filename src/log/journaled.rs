@@ -84,6 +84,16 @@ impl Journaled {
         self.records.get(offset).filter(|_| offset < self.confirmed)
     }
 
+    /// Puts a record in the place of a lost one.
+    pub(super) fn replace(&mut self, offset: Offset, record: JournalRecord) {
+        let nth = self.records.count_before(offset);
+        if let Some(lost) = self.records.list.get_mut(nth) {
+            (self.bytes, self.longest) =
+                (self.bytes + record.len() - lost.len(), self.longest.max(record.len()));
+            *lost = record;
+        }
+    }
+
     /// The log's files hold all records before this offset.
     pub(super) fn written_up_to(&mut self, end: Offset) {
         self.bytes -= self.records.forget_before(end);
@@ -250,6 +260,7 @@ impl Shared {
                 millis: times.next().map_or(now, |own| *own).min(MILLIS_MAX),
                 headers_len: u16::try_from(new.headers.len()).unwrap_or(u16::MAX),
                 body: self.journal.as_ref().map(|journal| journal.keep(new)),
+                corrected: None,
             };
             let (name, tag, offset) = (&self.name, Tag::of(id), Offset(offset));
             entries.push(NewEntry { kind: Kind::Record, name, tag, offset, record });

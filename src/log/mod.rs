@@ -8,6 +8,7 @@ mod checkpoint;
 mod commit;
 mod counts;
 mod cut;
+mod damaged;
 mod fill;
 mod follow;
 mod gather;
@@ -22,12 +23,14 @@ mod place;
 mod publish;
 mod read;
 mod recent;
+mod repair;
 mod replace;
 mod reserve;
 #[cfg(test)]
 mod reserve_tests;
 mod reserved;
 mod retain;
+mod scrub;
 mod seek;
 mod shrink;
 mod skip;
@@ -50,7 +53,9 @@ pub use offer::Commit;
 pub(crate) use open::{MakeDir, Parts};
 pub use read::Reader;
 pub(crate) use recent::RecentBudget;
+pub use repair::{DamageStats, DamagedRecord, Replacement};
 pub use retain::Retention;
+pub(crate) use scrub::Checked;
 pub use ticket::{Dependency, Ticket};
 
 use crate::clock::Clock;
@@ -59,7 +64,7 @@ use crate::format::name::LogName;
 use crate::fs::FileSystem;
 use crate::permit::{Decision, Gate, Permit};
 use crate::recovery::RecoveryReport;
-use crate::segment::{Files, SegmentSource};
+use crate::segment::{Files, Found, SegmentSource};
 use crate::signal::Signal;
 use crate::types::{Offset, SizeClass, WriteClass};
 use place::Ladder;
@@ -103,6 +108,13 @@ pub struct Record {
     pub headers: Vec<u8>,
     /// Its payload.
     pub payload: Vec<u8>,
+}
+
+impl From<&Found<'_>> for Record {
+    fn from(found: &Found<'_>) -> Self {
+        let (offset, millis) = (found.offset, found.header.millis);
+        Self { offset, millis, headers: found.headers.to_vec(), payload: found.payload.to_vec() }
+    }
 }
 
 /// Where a confirmed batch is.
@@ -222,6 +234,7 @@ pub(crate) struct Shared {
     /// Commits go past the page cache where the file system can.
     direct: AtomicBool,
     counts: Arc<CommitCounts>,
+    damage_stats: Arc<Mutex<DamageStats>>,
     committing: Arc<Committing>,
     recent: Recent,
     /// That of its data directory, unless the log is on another device or `is_journal`.

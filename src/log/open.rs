@@ -7,7 +7,7 @@ use super::{
     BufferPool, CommitCounts, Committing, Helper, Indexes, Journal, Log, LogOptions, Shared,
 };
 use crate::clock::Clock;
-use crate::error::{Damage, DiskError, OpenError, Stopped};
+use crate::error::{DiskError, OpenError, Stopped};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::journal::Tag;
 use crate::format::name::LogName;
@@ -42,6 +42,7 @@ pub(crate) struct Parts {
     pub(crate) gather: bool,
     pub(crate) direct: bool,
     pub(crate) counts: Arc<CommitCounts>,
+    pub(crate) damage_stats: Arc<Mutex<super::DamageStats>>,
     pub(crate) committing: Arc<Committing>,
     pub(crate) recent: Arc<RecentBudget>,
     pub(crate) journal: Option<Arc<Journal>>,
@@ -114,6 +115,7 @@ impl Shared {
             gather_enabled: parts.gather,
             direct: AtomicBool::new(parts.direct),
             counts: parts.counts,
+            damage_stats: parts.damage_stats,
             committing: parts.committing,
             recent: Recent::new(parts.recent),
             journal: parts.journal,
@@ -157,10 +159,10 @@ impl Shared {
             .journal
             .as_ref()
             .and_then(|journal| journal.first_beyond(&self.name, tag, end.next));
-        if let Some((last, first)) = look.segments.last().zip(first) {
-            let detail = format!("the records end here, and the journal goes on at {first}").into();
-            let (file, position, offset) = (last.path.clone(), end.position, Some(end.next));
-            look.damage.get_or_insert(Damage { file, position, offset, detail });
+        if let Some(first) = first {
+            look.note_damage_at_end(format!(
+                "the records end here, and the journal goes on at {first}"
+            ));
         }
     }
 

@@ -259,12 +259,7 @@ impl Reader {
     /// [`Stopped::ReadOnly`] in place of `None`, if the log has more records than it can show.
     #[allow(clippy::should_implement_trait, reason = "it goes on after None")]
     pub fn next(&mut self) -> Result<Option<Record>, ReadError> {
-        self.next_with(|found| Record {
-            offset: found.offset,
-            millis: found.header.millis,
-            headers: found.headers.to_vec(),
-            payload: found.payload.to_vec(),
-        })
+        self.next_with(|found| Record::from(found))
     }
 
     /// As [`Reader::next`], without copying the record: `take` sees it where it was read.

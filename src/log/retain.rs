@@ -70,7 +70,7 @@ impl Log {
         if by_age.is_ok()
             && let Some((id, class)) = log.roll_due(retention, keep_from)?
         {
-            log.paused(WriteClass::Replicate, || {
+            log.paused::<TruncateError>(WriteClass::Replicate, || {
                 let last = log.lock().segments.back().filter(|last| last.id == id).cloned();
                 Ok(last.map_or(Ok(()), |last| log.roll(&last, class, false).1)?)
             })?;

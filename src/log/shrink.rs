@@ -142,7 +142,7 @@ impl Shared {
     /// Lets the log go on in a tiny file, and shortens the last one. Its owner can then free that file too.
     fn seal(self: &Arc<Self>, last: Arc<Segment>) -> Result<u64, TruncateError> {
         let is_last = || self.lock().segments.back() == Some(&last);
-        self.paused(WriteClass::Replicate, || {
+        self.paused::<TruncateError>(WriteClass::Replicate, || {
             if !is_last() {
                 return Ok(());
             }

@@ -195,6 +195,7 @@ impl NodeBuilder {
             buffers: Arc::new(BufferPool::new(options.buffers_kept.min(cache_max))),
             indexes: Arc::new(Indexes::new(INDEXES)),
             counts: Arc::default(),
+            damage_stats: Arc::default(),
             recent: Arc::new(RecentBudget::new(options.recent_max.min(cache_max))),
             hub: Arc::new(Hub::new(Timer::new(Arc::clone(&clock), threads))),
             watch,

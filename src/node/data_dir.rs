@@ -6,7 +6,7 @@ use crate::error::{DiskContext, DiskError, OpenError};
 use crate::format::header::Header;
 use crate::format::layout::{self, ClassSizes, LayoutError};
 use crate::format::name::{LogName, parse_segment_file, segment_file};
-use crate::format::{JOURNAL_VERSION, LAYOUT_VERSION, SECTOR_LEN, journal};
+use crate::format::{JOURNAL_VERSION, LAYOUT_VERSION, SECTOR_LEN, correct, journal};
 use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
 use crate::log::Journal;
 use crate::planted::{self, Fault};
@@ -465,7 +465,7 @@ fn read_layout(
         }
         _ => {}
     }
-    let text = match fs.open_read(&file) {
+    let mut text = match fs.open_read(&file) {
         Ok(open) => {
             let mut text = vec![0; 4096];
             let read = open.read_at(0, &mut text).disk("read", &file)?;
@@ -479,6 +479,12 @@ fn read_layout(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         found => found.disk("look at", &path.join(journal::DIR)).map(|_| true),
     };
+    let is_right = |text: &[u8]| layout::parse_version(text).is_ok();
+    if !is_right(&text) && correct::by_trying(&mut text, is_right) {
+        let write = [Write { position: 0, bytes: &text }];
+        let written = fs.open_write(&file).and_then(|open| open.write_and_sync(&write));
+        tracing::warn!(path = %file.display(), ?written, "a flipped bit was corrected");
+    }
     match layout::parse_version(&text) {
         Ok((sizes, version)) => return Ok((sizes, version == JOURNAL_VERSION && has_journal()?)),
         Err(LayoutError::Empty) => {}

@@ -6,7 +6,7 @@ use super::upkeep::VISITS_A_TURN;
 use crate::error::OpenError;
 use crate::format::journal::DIR;
 use crate::format::name::LogName;
-use crate::inspect::JournalView;
+use crate::inspect::journal::{JournalView, noted_end};
 use crate::log::{Journal, MakeDir, Shared, Sharing};
 use crate::segment::SegmentSource;
 use crate::types::WriteClass;
@@ -45,7 +45,7 @@ impl Inner {
     }
 
     pub(super) fn load_journal(&self, dir: &DataDir) -> Result<(), OpenError> {
-        dir.journal().load(|| {
+        dir.journal().load(noted_end(&*self.fs, &dir.path)?, || {
             let JournalView { mut replay, deleted, damage, .. } =
                 JournalView::read(&*self.fs, &dir.path)?;
             if let Some(damage) = damage {

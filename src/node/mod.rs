@@ -9,6 +9,7 @@ mod journal;
 mod options;
 mod pressure;
 mod private;
+mod scrub;
 mod stats;
 mod threads;
 mod timer;
@@ -21,6 +22,7 @@ pub use builder::NodeBuilder;
 pub use options::NodeOptions;
 pub use pressure::Pressure;
 pub use private::PrivateLog;
+pub use scrub::Scrub;
 pub use stats::NodeStats;
 
 use crate::clock::Clock;
@@ -28,7 +30,9 @@ use crate::error::{DiskContext, DiskError, OpenError, Stopped};
 use crate::format::name::LogName;
 use crate::fs::FileSystem;
 use crate::limits::{Limits, LimitsError};
-use crate::log::{BufferPool, CommitCounts, Indexes, Log, LogOptions, Parts, RecentBudget, Shared};
+use crate::log::{
+    BufferPool, CommitCounts, DamageStats, Indexes, Log, LogOptions, Parts, RecentBudget, Shared,
+};
 use crate::planted::{self, Fault};
 use crate::pool::{Reserve, SparePool, Step};
 use crate::recovery::sync_dirs;
@@ -60,6 +64,7 @@ struct Inner {
     buffers: Arc<BufferPool>,
     indexes: Arc<Indexes>,
     counts: Arc<CommitCounts>,
+    damage_stats: Arc<Mutex<DamageStats>>,
     recent: Arc<RecentBudget>,
     hub: Arc<Hub>,
     watch: Arc<Watch>,
@@ -226,6 +231,7 @@ impl Inner {
             gather: self.options.gather,
             direct: self.options.direct_writes,
             counts: Arc::clone(&self.counts),
+            damage_stats: Arc::clone(&self.damage_stats),
             committing: Arc::clone(&dir.committing),
             recent: Arc::clone(&self.recent),
         })
@@ -323,7 +329,7 @@ impl Node {
     ///
     /// If it is open already, as after [`Node::open_all`], `small` and `refuse_cut` still apply. A small log stays so until it is closed.
     ///
-    /// A log with damage is opened too: it can be read up to there, and takes no appends; see [`Log::stopped`].
+    /// A log with damage is opened too: it can be read up to there, and takes no appends; see [`Log::stopped`] and [`Log::repair`].
     ///
     /// # Errors
     /// [`OpenError`].
@@ -454,6 +460,12 @@ impl Node {
             recent_bytes: self.inner.recent.bytes(),
             open_files: self.open_files(),
         }
+    }
+
+    /// What the node has repaired and scrubbed. Reads memory only.
+    #[must_use]
+    pub fn damage_stats(&self) -> DamageStats {
+        *self.inner.damage_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The limits as they are now.

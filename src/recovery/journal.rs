@@ -27,11 +27,13 @@ pub(crate) struct JournalRecord {
     pub(crate) headers_len: u16,
     /// Headers and payload. `None` if its entry is damaged.
     pub(crate) body: Option<Bytes>,
+    /// What a damaged entry holds if one bit is flipped back. Only a repair may decide to take that.
+    pub(crate) corrected: Option<Box<Self>>,
 }
 
 impl JournalRecord {
     pub(crate) const fn lost(at: Position) -> Self {
-        Self { at, millis: 0, headers_len: 0, body: None }
+        Self { at, millis: 0, headers_len: 0, body: None, corrected: None }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -199,8 +201,8 @@ impl Replay {
         self.end.number += count;
     }
 
-    /// Takes the next record of the journal.
-    pub(crate) fn take(&mut self, headers: &[u8], body: &[u8], millis: u64) {
+    /// Takes the next record of the journal. One that `is_corrected` says whose it is, and counts as lost.
+    pub(crate) fn take(&mut self, headers: &[u8], body: &[u8], millis: u64, is_corrected: bool) {
         let (at, entry) = (self.end, Entry::parse(headers, body));
         let Some(entry) = entry else { return self.skip_to(at.number + 1, false) };
         if self.missing.0 > 0 {
@@ -214,8 +216,13 @@ impl Replay {
                 millis,
                 headers_len: entry.headers_len,
                 body: Some(Bytes::copy_from_slice(body)),
+                corrected: None,
             },
             Kind::Cut | Kind::Lost | Kind::Head => JournalRecord::lost(at),
+        };
+        let record = match is_corrected && record.body.is_some() {
+            true => JournalRecord { corrected: Some(record.into()), ..JournalRecord::lost(at) },
+            false => record,
         };
         self.add(&entry.label, record);
         self.needed_from = self.needed_from.max(at.number.saturating_sub(entry.needed.into()));

@@ -63,6 +63,15 @@ impl Look {
         let nothing = Boundary { position: RECORDS_POSITION, next: Offset::ZERO, millis: 0 };
         self.tail.map_or(nothing, |tail| tail.end)
     }
+
+    /// Something outside the log shows that it had more durable records. Earlier damage comes first.
+    pub(crate) fn note_damage_at_end(&mut self, detail: String) {
+        let Boundary { position, next, .. } = self.end();
+        if let Some(last) = self.segments.last() {
+            let (file, offset, detail) = (last.path.clone(), Some(next), detail.into());
+            self.damage.get_or_insert(Damage { file, position, offset, detail });
+        }
+    }
 }
 
 /// Looks at the log in `dir`. For a live log the end is that of some moment during the call. Blocks on reads.

@@ -2,6 +2,7 @@
 
 mod cut;
 mod descriptors;
+mod examine;
 mod files;
 mod install;
 mod log_walk;
@@ -13,6 +14,7 @@ mod walk;
 
 pub(crate) use cut::Cut;
 pub(crate) use descriptors::ClosingCached;
+pub(crate) use examine::{Body, Examined, examine};
 pub(crate) use files::Cached;
 pub use files::{Access, FileId, Files};
 pub use install::{install, rename_in};

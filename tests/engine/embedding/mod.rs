@@ -7,6 +7,7 @@ mod journal;
 mod many_logs;
 mod outside;
 mod readers;
+mod repairs;
 mod retention;
 mod seeks;
 mod space;
