@@ -82,6 +82,18 @@ groups:
         expr: plimsoll_queue_missing_messages != 0
         labels: {severity: critical}
         annotations: {summary: "Queue {{ $labels.queue }} has lost track of confirmed messages, and keeps its files"}
+      - alert: PlimsollMessageDamaged
+        expr: plimsoll_queue_damaged_messages > 0
+        labels: {severity: critical}
+        annotations: {summary: "Queue {{ $labels.queue }} has a damaged message, which it cannot deliver"}
+      - alert: PlimsollRecordsDamaged
+        # A start may repair records before the first scrape, so no increase would show them.
+        expr: >-
+          (plimsoll_records_restored_total + plimsoll_records_lost_total > 0)
+          unless (plimsoll_records_restored_total + plimsoll_records_lost_total)
+          == (plimsoll_records_restored_total offset 1d + plimsoll_records_lost_total offset 1d)
+        labels: {severity: warning}
+        annotations: {summary: "Records in {{ $labels.dir }} were damaged within the last day"}
       - alert: PlimsollQueueWithoutConsumer
         expr: plimsoll_queue_ready > 0 and plimsoll_queue_consumers == 0 and plimsoll_queue_paused == 0
         for: 10m

@@ -103,6 +103,24 @@ tests:
             exp_annotations: {summary: "Queue jobs has lost track of confirmed messages, and keeps its files"}
   - interval: 1m
     input_series:
+      - {series: 'plimsoll_queue_damaged_messages{queue="jobs"}', values: '_x10 1x30'}
+      - {series: 'plimsoll_records_restored_total{dir="/data"}', values: '0x1500'}
+      - {series: 'plimsoll_records_lost_total{dir="/data"}', values: '1x1500'}
+    alert_rule_test:
+      - {alertname: PlimsollMessageDamaged, eval_time: 9m, exp_alerts: []}
+      - alertname: PlimsollMessageDamaged
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, queue: jobs}
+            exp_annotations: {summary: "Queue jobs has a damaged message, which it cannot deliver"}
+      - alertname: PlimsollRecordsDamaged
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, dir: /data}
+            exp_annotations: {summary: "Records in /data were damaged within the last day"}
+      - {alertname: PlimsollRecordsDamaged, eval_time: 1450m, exp_alerts: []}
+  - interval: 1m
+    input_series:
       - {series: 'plimsoll_queue_dead{queue="jobs"}', values: '10000x10 10001x30'}
     alert_rule_test:
       - {alertname: PlimsollManyDeadMessages, eval_time: 9m, exp_alerts: []}

@@ -5,10 +5,13 @@ mod job;
 pub use job::{Done, Job};
 pub(crate) use job::{Loss, Outcome, Unopened, Work};
 
+use crate::store::LOST;
 use crate::wire::{self, Unreadable};
 use bytes::Bytes;
-use plimsoll::error::{AppendError, OpenError, PublishError, ReadError, Stopped};
-use plimsoll::{Log, LogName, LogOptions, NewRecord, Node, Offset, WriteClass};
+use plimsoll::error::{AppendError, Damage, OpenError, PublishError, ReadError, Stopped};
+use plimsoll::{
+    DamagedRecord, Log, LogName, LogOptions, NewRecord, Node, Offset, Replacement, WriteClass,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
@@ -78,20 +81,46 @@ fn failed(why: impl Display) -> DiskFault {
     DiskFault::Failed(why.to_string())
 }
 
+fn is_of_shard(log: &LogName) -> bool {
+    log.as_str().starts_with("cluster/shard/")
+}
+
 fn open(node: &Node, name: &LogName) -> Result<Log, OpenError> {
     let mut options = LogOptions::default();
-    (options.small, options.refuse_cut) = (!name.as_str().starts_with("cluster/shard/"), true);
+    (options.small, options.refuse_cut) = (!is_of_shard(name), true);
     options.use_reserve = true;
     node.open_log(name, options)
 }
 
 /// A log that shows less than it holds is refused: its copy would deny what it has confirmed.
 pub(crate) fn whole(node: &Node, name: &str) -> Result<Log, DiskFault> {
-    let log = open(node, &LogName::new(name).map_err(failed)?).map_err(|why| match why {
-        OpenError::Disk(why) if why.is_no_space() => DiskFault::NoRoom(why.to_string()),
-        other => failed(other),
-    })?;
-    log.stopped().map_or(Ok(log), |why| Err(failed(why)))
+    let (name, mut last) = (LogName::new(name).map_err(failed)?, None);
+    loop {
+        let log = open(node, &name).map_err(|why| match why {
+            OpenError::Disk(why) if why.is_no_space() => DiskFault::NoRoom(why.to_string()),
+            other => failed(other),
+        })?;
+        match log.stopped() {
+            Some(Stopped::Damaged(damage))
+                if last.as_ref() != Some(&damage) && correct(&log, &damage) =>
+            {
+                last = Some(damage)
+            }
+            stopped => return stopped.map_or(Ok(log), |why| Err(failed(why))),
+        }
+    }
+}
+
+/// Says whether it has repaired the damage. No other copy has the same records, so it flips a single bit back. After greater damage a
+/// shard's record is marked as lost, which does no harm if a later snapshot covers it.
+pub(crate) fn correct(log: &Log, damage: &Damage) -> bool {
+    let replace = |DamagedRecord { record, is_corrected, .. }| match is_corrected {
+        true => Some(Replacement::Copy(record)),
+        false => Replacement::marked(record, &LOST).filter(|_| is_of_shard(log.name())),
+    };
+    let replacements =
+        Vec::from_iter(log.repair(damage, &[]).into_iter().flatten().filter_map(replace));
+    log.repair(damage, &replacements).is_ok_and(|lacking| lacking.is_empty())
 }
 
 pub(crate) fn newest_file(log: &Log) -> u64 {
@@ -125,9 +154,18 @@ impl Disk for Node {
     }
 
     fn read(&self, log: &str, from: u64, each: Visitor<'_>) -> Result<(), DiskFault> {
-        let mut reader = whole(self, log)?.read_from(Offset(from)).map_err(failed)?;
-        let read = reader.scan(|found| each(found.offset.0, found.headers, found.payload));
-        read.map(drop).map_err(failed)
+        let (log, mut from, mut last) = (whole(self, log)?, Offset(from), None);
+        loop {
+            let mut reader = log.read_from(from).map_err(failed)?;
+            match reader.scan(|found| each(found.offset.0, found.headers, found.payload)) {
+                Err(ReadError::Damaged(damage))
+                    if last.as_ref() != Some(&damage) && correct(&log, &damage) =>
+                {
+                    (from, last) = (reader.position(), Some(damage))
+                }
+                read => return read.map(drop).map_err(failed),
+            }
+        }
     }
 
     fn free(&self, log: &str, before: u64) -> Result<(), DiskFault> {

@@ -1,12 +1,17 @@
 //! The names of the broker's logs. They are made of numbers only, so that no name that a user gives reaches a path.
 
 pub(crate) mod background;
+mod copies;
+mod damage;
 mod directory;
 pub mod ends;
 mod log;
 mod open;
 mod reader;
+pub(crate) mod upkeep;
 
+pub use damage::is_lost;
+pub(crate) use damage::replace;
 pub use directory::Directory;
 pub(crate) use log::{Log, Ticket};
 pub(crate) use open::{NotWhole, Store, open_whole};
@@ -47,6 +52,8 @@ pub(crate) const OUTCOMES: &str = "broker/outcomes/";
 /// The same, of its logs of stack traces.
 pub(crate) const FAILURES: &str = "broker/failures/";
 
+/// The same, of the side logs.
+const SIDE: &str = "broker/side/";
 /// What the names of all event logs begin with.
 pub const EVENTS: &str = "broker/events/";
 
@@ -68,7 +75,7 @@ pub fn dedup(shard: u8) -> String {
 /// The log of a shard's messages that were moved out of the way.
 #[must_use]
 pub fn side(shard: u8) -> String {
-    format!("broker/side/{shard:02}")
+    format!("{SIDE}{shard:02}")
 }
 
 /// The log of what other shards of a cluster are sending to a shard.

@@ -11,6 +11,7 @@ mod audit;
 mod back;
 mod backup;
 mod balance;
+mod damage;
 mod dead;
 mod failing;
 mod fairness;

@@ -159,18 +159,22 @@ async fn a_redrive_keeps_unique_keys_apart_and_a_purge_frees_the_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_page_raises_the_alert_and_its_messages_can_be_delivered_again() {
-    // So many that the page is not in the last file, whose damage needs a repair.
     let mut scene = with_dead(json!({}), std::iter::repeat_n(message("job"), 15_000)).await;
-    scene.crash().await;
-    let wanted = b"error of 161";
-    for file in scene.fs.files().iter().filter(|file| file.starts_with("/data/logs/broker/side")) {
-        let bytes = scene.fs.cached(file).unwrap();
-        if let Some(at) = bytes.windows(wanted.len()).position(|some| some == wanted) {
-            scene.fs.flip(file, at as u64, 1).unwrap();
+    // One bit is corrected, and three are not.
+    for (bits, is_listed) in [(1, true), (7, false)] {
+        scene.crash().await;
+        let wanted = b"error of 161";
+        for file in
+            scene.fs.files().iter().filter(|file| file.starts_with("/data/logs/broker/side"))
+        {
+            let bytes = scene.fs.cached(file).unwrap();
+            if let Some(at) = bytes.windows(wanted.len()).position(|some| some == wanted) {
+                scene.fs.flip(file, at as u64, bits).unwrap();
+            }
         }
+        let listed = BTreeSet::from_iter(dead_ids(&scene).await);
+        assert!(listed.contains(&161) == is_listed && listed.contains(&DEAD));
     }
-    let listed = BTreeSet::from_iter(dead_ids(&scene).await);
-    assert!(!listed.contains(&161) && listed.contains(&DEAD));
     let has_alert = async || scene.broker.attention().iter().any(|item| item.reason == "balance");
     scene.until(STEP, has_alert).await;
     let (served, _) = serve(&scene.broker);

@@ -53,7 +53,7 @@ pub(crate) enum Unopened {
     Disk(DiskFault),
     /// It lacks what it has held, or may. Its copy was in no term after this one.
     Lost(u64, String),
-    /// The same for the meta group's log, with its note gone too.
+    /// The same, with its note gone too.
     BeyondRepair(String),
 }
 
@@ -177,34 +177,34 @@ fn open(disk: &dyn Disk, log: LogId, loss: Option<Loss>) -> Result<Store, Unopen
     }
     let bases = bases(disk, log)?;
     // Without a note, nobody knows how this copy has voted.
-    let lost = |why: String| match noted {
+    let lost = |why: String, is_damaged: bool| match noted {
         Some(ends) => Unopened::Lost(ends.term, why),
-        None if log.group == GroupId::Meta => Unopened::BeyondRepair(why),
+        None if is_damaged || log.group == GroupId::Meta => Unopened::BeyondRepair(why),
         // A crash in the deletion of a shard's copy leaves this too.
         None => DiskFault::Failed(why).into(),
     };
     let mut store = match load(disk, log, &bases) {
-        Ok(store) => store.map_err(|why| lost(why.0))?,
+        Ok((store, has_lost)) => store.map_err(|why| lost(why.0, has_lost))?,
         Err(fault) => {
             let damage = bases.iter().find_map(|base| disk.damage(&log.part(*base)));
-            return Err(damage.map_or(fault.into(), lost));
+            return Err(damage.map_or(fault.into(), |why| lost(why, true)));
         }
     };
     let ends = noted.unwrap_or_default();
     if store.writer.end() < ends.end && !planted::is(Fault::ShortLogTakenForWhole) {
-        return Err(lost(format!("{log} is shorter than it was before")));
+        return Err(lost(format!("{log} is shorter than it was before"), false));
     }
     let newest = bases.last().copied().unwrap_or(0);
     store.resume(bases, newest + disk.newest_file(&log.part(newest))?, ends);
     Ok(store)
 }
 
-/// The inner error is about the log's content.
+/// The inner error is about the log's content. Beside it stands whether a record was lost to damage.
 fn load(
     disk: &dyn Disk,
     log: LogId,
     bases: &[u64],
-) -> Result<Result<Store, Unreadable>, DiskFault> {
+) -> Result<(Result<Store, Unreadable>, bool), DiskFault> {
     let (mut loader, mut kept, mut end) = (Loader::new(0), Kept::default(), 0);
     for base in bases {
         let (part, mut result) = (&log.part(*base), Ok(()));
@@ -222,11 +222,12 @@ fn load(
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         if let Err(why) = result {
-            return Ok(Err(why));
+            return Ok((Err(why), loader.has_lost));
         }
         end = base + held.end;
     }
-    Ok(loader.finish(end).map(|store| store.keeping(kept)))
+    let has_lost = loader.has_lost;
+    Ok((loader.finish(end).map(|store| store.keeping(kept)), has_lost))
 }
 
 fn read(

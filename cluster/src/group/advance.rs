@@ -17,6 +17,9 @@ const SNAPSHOTS_KEPT: usize = 16;
 /// A log goes on in a new part when no data has come for so many ticks. Publishes end soon on a full disk, so one part is usually enough.
 const QUIET_TICKS: u32 = 3;
 
+/// After so many ticks without an entry, a snapshot is due soon. Damage to the entries before it then does no harm.
+const RESTING_TICKS: u32 = 10;
+
 /// What a group asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -172,7 +175,11 @@ impl Group {
             && !is_short
             && self.heard.keys().any(|copy| self.matched(*copy) < last);
         let oldest = self.earlier.front().copied().filter(|_| is_awaited).unwrap_or(last);
-        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(oldest), !is_saved);
+        let mut free_to = needless.unwrap_or(0).max(oldest);
+        if self.is_resting() && !is_short {
+            free_to = free_to.min(self.store().index_before(self.tuning.snapshot_bytes));
+        }
+        self.store_mut().compact(snapshot, free_to, !is_saved);
     }
 
     /// Sets the entries apart whose data the machine has no room for. Says whether its snapshot needs nothing else.
@@ -191,6 +198,10 @@ impl Group {
         index <= self.kept_to
     }
 
+    const fn is_resting(&self) -> bool {
+        self.unchanged_ticks >= RESTING_TICKS
+    }
+
     fn keep_apart(&mut self) {
         let applied = self.applied.at.index;
         self.store_mut().keep_apart(applied);
@@ -201,7 +212,8 @@ impl Group {
         let is_wanted = self.raw.store().wants_snapshot.take() && !self.is_too_large;
         let last = self.store().snapshot()?;
         let usual = self.tuning.snapshot_bytes;
-        let after = if is_short || self.is_too_large { usual.min(SNAPSHOT_SOON) } else { usual };
+        let is_soon = is_short || self.is_too_large || self.is_resting();
+        let after = if is_soon { usual.min(SNAPSHOT_SOON) } else { usual };
         let is_due = self.applied.bytes
             >= if self.is_too_large { after } else { after.max(last.state.len() as u64) };
         if last.at == self.applied.at || !(is_due || is_wanted) {

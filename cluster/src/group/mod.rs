@@ -153,6 +153,8 @@ pub(crate) struct Group {
     proposed: (u64, u64),
     /// Its last index at the last tick.
     last_at_tick: u64,
+    /// For how many ticks that has stayed the same.
+    unchanged_ticks: u32,
     /// A leader has said that this copy once confirmed more than it holds; the highest term that is known.
     lost_in: Option<u64>,
     /// A leader has another entry than this copy at this index, which is committed here.
@@ -234,6 +236,7 @@ impl Group {
             has_proposed: false,
             proposed: (0, 0),
             last_at_tick: 0,
+            unchanged_ticks: 0,
             lost_in: None,
             differs_at: None,
             needed: (0, 0),
@@ -356,7 +359,10 @@ impl Group {
         }
         // Under load the next entry carries the commit index, and it needs no sync of its own.
         let (last, applied) = (self.store().last_index(), self.applied.at.index);
-        if std::mem::replace(&mut self.last_at_tick, last) == last && is_idle {
+        let is_unchanged = std::mem::replace(&mut self.last_at_tick, last) == last;
+        self.unchanged_ticks =
+            if is_unchanged { self.unchanged_ticks.saturating_add(1) } else { 0 };
+        if is_unchanged && is_idle {
             self.store_mut().set_commit(applied);
         }
         self.store_mut().writer.tick();

@@ -55,13 +55,22 @@ enum Answer {
     /// Another copy must be asked; why.
     Refused(String),
     List(List),
+    /// It has no good copy of the first record. Earlier versions take this for a refusal.
+    Unreadable,
 }
 
 pub(super) async fn serve(mirrors: &Mirrors, mut guest: Guest) -> io::Result<()> {
     loop {
         let ask: Ask = timeout(6 * PATIENCE, receive(&mut guest)).await??;
         let mirror = mirrors.get(ask.shard).cloned().ok_or(io::ErrorKind::NotFound)?;
-        let answer = spawn_blocking(move || answer(&mirror, &ask).unwrap_or_else(Answer::Refused));
+        let answer = spawn_blocking(move || {
+            answer(&mirror, &ask).unwrap_or_else(|why| {
+                match mirror.state().cannot_read(&ask.name, ask.from) {
+                    true => Answer::Unreadable,
+                    false => Answer::Refused(why),
+                }
+            })
+        });
         timeout(PATIENCE, send(&mut guest, &answer.await?)).await??;
     }
 }
@@ -308,16 +317,48 @@ struct Part {
     records: Vec<op::Record>,
 }
 
-/// None if the log is deleted.
-async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Option<Part>> {
+/// What another copy says of one record.
+pub(super) enum Single {
+    Record(op::Record),
+    Freed,
+    Unreadable,
+    /// It cannot tell yet.
+    Refused,
+}
+
+pub(super) async fn single(
+    visit: &mut Visit,
+    (shard, version): (ShardId, u64),
+    name: &Name,
+    from: u64,
+) -> io::Result<Single> {
+    Ok(match request(visit, &Ask { shard, version, name: name.to_string(), from }).await? {
+        Answer::Records { first, mut records, .. } if first == from => {
+            op::take_record(&mut records).map_or(Single::Refused, Single::Record)
+        }
+        Answer::Records { .. } | Answer::Gone => Single::Freed,
+        Answer::Unreadable => Single::Unreadable,
+        Answer::Refused(_) | Answer::List(_) => Single::Refused,
+    })
+}
+
+async fn request(visit: &mut Visit, ask: &Ask) -> io::Result<Answer> {
     let both = async {
         send(visit, ask).await?;
         receive(visit).await
     };
-    let (first, end, mut bytes) = match timeout(PATIENCE, both).await?? {
+    timeout(PATIENCE, both).await?
+}
+
+/// None if the log is deleted.
+async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Option<Part>> {
+    let (first, end, mut bytes) = match request(visit, ask).await? {
         Answer::Records { first, end, records } => (first, end, records),
         Answer::Gone => return Ok(None),
         Answer::Refused(why) => return Err(io::Error::other(why)),
+        Answer::Unreadable => {
+            return Err(io::Error::other("that node cannot read the records either"));
+        }
         Answer::List(_) => {
             return Err(io::Error::other(
                 "that node sent a list of logs instead of the requested records",

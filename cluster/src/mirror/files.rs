@@ -66,7 +66,7 @@ impl Local {
 }
 
 /// The name of the mirrored log, and the base.
-fn parse(name: &str) -> (&str, u64) {
+pub(super) fn parse(name: &str) -> (&str, u64) {
     let based = name.rsplit_once('_').and_then(|(name, base)| Some((name, base.parse().ok()?)));
     based.unwrap_or((name, 0))
 }

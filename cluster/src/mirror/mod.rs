@@ -13,6 +13,7 @@ mod log;
 mod logs;
 mod op;
 mod repair;
+mod restore;
 mod salvage;
 #[cfg(test)]
 mod tests;
@@ -34,7 +35,7 @@ use files::Local;
 use logs::{List, Logs, Name};
 use parking_lot::{Mutex, MutexGuard};
 use plimsoll::clock::{Clock, SystemClock};
-use plimsoll::{Level, Node};
+use plimsoll::{DamagedRecord, Level, Node, Replacement};
 use repair::Damage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,6 +59,8 @@ pub struct Layout {
     pub is_small: fn(&str) -> bool,
     /// The engine's [`record_max`](plimsoll::NodeOptions::record_max).
     pub record_max: u64,
+    /// Gives replacements for damaged records of which no copy is left. It gets the log's name, and its engine log. Blocks.
+    pub replace: fn(&str, &plimsoll::Log, Vec<DamagedRecord>) -> Vec<Replacement>,
 }
 
 /// What a copy does beside its group.
@@ -285,8 +288,28 @@ impl Mirrors {
             tasks.spawn(fetch::run(mirror.clone(), running.clone(), turns.clone()));
             tasks.spawn(repair::run(mirror.clone(), running.clone(), turns.clone()));
         }
-        tasks.spawn(repair::check(self.clone()));
+        tasks.spawn(repair::check_files(self.clone()));
         tasks.join_all().await;
+    }
+
+    /// Has damage repaired that a [scrub](plimsoll::Scrub) has found. False if the log is not one of the cluster's. Blocks.
+    #[must_use]
+    pub fn repair(&self, log: &plimsoll::Log, damage: &plimsoll::error::Damage) -> bool {
+        if log.name().parts().next() == Some("cluster") {
+            crate::disk::correct(log, damage);
+            return true;
+        }
+        let (name, base) = files::parse(log.name().as_str());
+        let mirror = self.0.first().and_then(|any| self.get((any.layout.shard_of)(name)?));
+        if let Some(mirror) = mirror.filter(|_| !planted::is(Fault::DamageNotLookedFor)) {
+            mirror.unreadable(
+                damage.clone().into(),
+                &name.into(),
+                base,
+                base + damage.offset.unwrap_or_default().0,
+            );
+        }
+        mirror.is_some()
     }
 
     /// Answers a connection with [`Purpose::Fetch`](crate::net::Purpose::Fetch), until it ends.

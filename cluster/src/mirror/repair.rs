@@ -1,17 +1,17 @@
-//! Finds damage in a copy's engine logs, and replaces such a log with the records of another copy.
+//! Keeps track of the damage in a copy's engine logs. What [`restore`] cannot repair in place is replaced by another copy's whole log.
 //!
 //! A damaged log may have the only whole version of other records. So it is deleted only after one other copy has shown all of them.
 
 use super::files::Local;
 use super::keep::SETTLED;
 use super::logs::Name;
+use super::restore::{Unrestored, restore};
 use super::{Mirror, Mirrors, Replica, State, fetch, op};
 use crate::net::{Purpose, Running};
 use crate::planted::{self, Fault};
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::error::{DiskError, ReadError, Stopped};
 use plimsoll::{Level, Offset};
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,9 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The check reads so many bytes at once. A log counts as a sixteenth of that at least.
-const STEP: u64 = 1 << 20;
-/// It rests so long after each step, and after each pass ten times as long as that took.
-const REST: Duration = Duration::from_millis(250);
-/// The shortest rest between two passes.
+/// The shortest time between two looks for missing files, and what each log adds to it.
 const PASS_REST: Duration = Duration::from_secs(5);
+const LOG_REST: Duration = Duration::from_millis(16);
 /// How often a copy looks for something to repair. After a failure it waits ten times as long as the try took, if that is longer.
 const AGAIN: Duration = Duration::from_millis(500);
 
@@ -37,6 +34,16 @@ pub(super) struct Damage {
     /// Its records can be read, and are not those that were committed.
     differs: bool,
     pub(super) why: String,
+    /// Where a repair in place begins. None if only a new log helps.
+    first: Option<u64>,
+    /// The records that the last such repair has needed.
+    unreadable: Vec<u64>,
+}
+
+impl Damage {
+    const fn new(base: u64, offset: u64, why: String) -> Self {
+        Self { base, offset, differs: false, why, first: None, unreadable: Vec::new() }
+    }
 }
 
 impl State {
@@ -50,7 +57,7 @@ impl State {
             && self.floor(name) <= damage.offset
     }
 
-    fn floor(&self, name: &Name) -> u64 {
+    pub(super) fn floor(&self, name: &Name) -> u64 {
         self.logs.as_ref().and_then(|logs| logs.all.get(name)).map_or(0, |held| held.floor)
     }
 
@@ -59,9 +66,32 @@ impl State {
         self.damage.get(name).is_some_and(|damage| damage.differs && self.has(name, damage))
     }
 
+    pub(super) fn note_unreadable(&mut self, name: &Name, offsets: &[u64]) {
+        self.damage
+            .get_mut(name)
+            .into_iter()
+            .for_each(|damage| damage.unreadable = offsets.to_vec());
+    }
+
+    /// Whether this copy has no good version of a record. One that is only hidden behind other damage may be good.
+    pub(super) fn cannot_read(&self, name: &str, offset: u64) -> bool {
+        let is_lacking = || {
+            self.locals.get(name).is_none_or(|local| local.log.stopped().is_none())
+                && self
+                    .lacking()
+                    .1
+                    .iter()
+                    .any(|(log, range)| **log == *name && range.contains(&offset))
+        };
+        match self.damaged().find(|(log, _)| ***log == *name) {
+            Some((_, damage)) => damage.unreadable.contains(&offset),
+            None => is_lacking(),
+        }
+    }
+
     /// Of several in one log, it keeps the one that is freed last.
     fn found(&mut self, name: &Name, damage: Damage) {
-        let old = self.damage.get(name).filter(|old| self.has(name, old));
+        let old = self.damage.get(name).filter(|old| self.has(name, old)).cloned();
         if old.is_none() {
             tracing::error!(
                 log = &**name,
@@ -69,11 +99,18 @@ impl State {
                 "a copy is damaged, and must be repaired from another copy"
             );
         }
-        if old.is_none_or(|old| (old.differs, old.offset) < (damage.differs, damage.offset)) {
+        let (first, unreadable) = match &old {
+            Some(old) => {
+                (old.first.zip(damage.first).map(|(old, new)| old.min(new)), old.unreadable.clone())
+            }
+            None => (damage.first, Vec::new()),
+        };
+        let last = old.filter(|old| (old.differs, old.offset) >= (damage.differs, damage.offset));
+        if last.is_none() {
             // It was the likely cause. If not, the next term as leader fails again.
             self.failure.take_if(|_| !planted::is(Fault::FailureOutlivesDamage));
-            self.damage.insert(name.clone(), damage);
         }
+        self.damage.insert(name.clone(), Damage { first, unreadable, ..last.unwrap_or(damage) });
     }
 }
 
@@ -94,15 +131,23 @@ impl Mirror {
             }
             other => other,
         };
-        let why = match error {
-            ReadError::Damaged(_) => error.to_string(),
-            ReadError::Gone { .. } if state.floor(name) <= wanted => format!("{name}: {error}"),
+        let (first, why) = match &error {
+            ReadError::Damaged(damage) => (
+                Some(damage.offset.map_or(wanted, |offset| wanted.min(base + offset.0))),
+                error.to_string(),
+            ),
+            ReadError::Gone { .. } if state.floor(name) <= wanted => {
+                (None, format!("{name}: {error}"))
+            }
             _ => return error,
         };
-        state.found(name, Damage { base, offset: wanted, differs: false, why: why.clone() });
+        state.found(name, Damage { first, ..Damage::new(base, wanted, why.clone()) });
+        let is_final =
+            state.is_alone && state.damage.get(name).is_some_and(|damage| damage.first.is_none());
+        let why = format!("{why}; the cluster is repairing it, so try again");
         let failed =
             || DiskError::new("read", Path::new(&**name), std::io::Error::other(why)).into();
-        if state.is_alone || planted::is(Fault::DamageIsFinal) { error } else { failed() }
+        if is_final || planted::is(Fault::DamageIsFinal) { error } else { failed() }
     }
 
     /// Checks that the engine log has these records from `first` on, as far as it has not freed them. Blocks.
@@ -131,7 +176,8 @@ impl Mirror {
             if let Some((offset, _)) = rest.find(differs) {
                 let why =
                     format!("record {offset} of {name} differs from that of the other copies");
-                self.state().found(name, Damage { base, offset: u64::MAX, differs: true, why });
+                self.state()
+                    .found(name, Damage { differs: true, ..Damage::new(base, u64::MAX, why) });
             }
         }
         let state = self.state();
@@ -154,52 +200,54 @@ impl Mirror {
         let is_current = !is_short && SystemClock.elapsed() >= state.restored_at + SETTLED;
         let damage = |(name, local): (&Name, &Local)| {
             let held = state.logs.as_ref()?.all.get(name)?;
-            let (offset, why) = match local.log.stopped() {
-                Some(why @ Stopped::Damaged(_)) => (u64::MAX, format!("{name}: {why}")),
-                _ => (
-                    local.head().checked_sub(1)?,
-                    local.lacks_start(held).filter(|_| is_current || state.lead.is_some())?,
-                ),
+            let damage = match local.log.stopped() {
+                Some(why @ Stopped::Damaged(_)) => Damage {
+                    first: Some(local.end),
+                    ..Damage::new(local.base, u64::MAX, format!("{name}: {why}"))
+                },
+                _ => {
+                    let why =
+                        local.lacks_start(held).filter(|_| is_current || state.lead.is_some())?;
+                    Damage::new(local.base, local.head().checked_sub(1)?, why)
+                }
             };
-            Some((name.clone(), Damage { base: local.base, offset, differs: false, why }))
+            Some((name.clone(), damage))
         };
         for (name, damage) in Vec::from_iter(state.locals.iter().filter_map(damage)) {
             state.found(&name, damage);
         }
     }
 
-    /// Reads a step of a log. Gives the bytes that count, and the next offset unless that was all. Blocks.
-    fn check_step(&self, name: &Name, from: u64) -> (u64, Option<u64>) {
-        let state = self.state();
-        let (floor, local) = (state.floor(name), state.locals.get(name).cloned());
-        drop(state);
-        let local = local.filter(|_| !planted::is(Fault::DamageNotLookedFor));
-        let Some(local) = local else { return (0, None) };
-        let is_first = from == 0 && !planted::is(Fault::RemovedFileNotNoticed);
-        if let Some((file, end)) = is_first.then(|| local.log.missing_file()).flatten() {
+    /// Notes files that were removed. Reads may not notice that. Gives the number of logs. Blocks.
+    fn check_files(&self) -> usize {
+        let locals = self.state().locals.clone();
+        for (name, local) in locals.iter().filter(|_| !planted::is(Fault::RemovedFileNotNoticed)) {
+            let Some((file, end)) = local.log.missing_file() else { continue };
             let offset = end.map_or(u64::MAX, |end| (local.base + end.0).saturating_sub(1));
-            if offset >= floor {
-                let why = format!("{} is missing", file.display());
-                self.state().found(name, Damage { base: local.base, offset, differs: false, why });
+            let mut state = self.state();
+            if offset >= state.floor(name) {
+                state.found(
+                    name,
+                    Damage::new(local.base, offset, format!("{} is missing", file.display())),
+                );
             }
         }
-        let (from, base, mut bytes) = (from.max(floor).max(local.head()), local.base, STEP / 16);
-        if from >= local.end {
-            return (0, None);
+        locals.len()
+    }
+
+    /// Ends what is known of a log's damage, or leaves it to a repair of the whole log.
+    fn end_restore(&self, name: &Name, is_restored: bool) {
+        let state = &mut *self.state();
+        if !is_restored {
+            return state.damage.get_mut(name).into_iter().for_each(|damage| damage.first = None);
         }
-        let mut next = from;
-        let read = local.log.read_from(Offset(from - base)).and_then(|mut reader| {
-            reader.scan(|found| {
-                next = base + found.offset.0 + 1;
-                bytes += (found.headers.len() + found.payload.len()) as u64;
-                if bytes < STEP { ControlFlow::Continue(()) } else { ControlFlow::Break(next) }
-            })
-        });
-        if let Err(error @ ReadError::Damaged(_)) = read {
-            self.unreadable(error, name, base, next);
-            return (bytes, None);
+        // A file may have gone meanwhile.
+        if state.damage.get(name).is_some_and(|damage| damage.first.is_some()) {
+            state.damage.remove(name);
         }
-        (bytes, read.ok().flatten())
+        state.logs.iter_mut().for_each(|logs| logs.touch(name.clone()));
+        self.write.notify_one();
+        self.fetch.notify_one();
     }
 
     /// Deletes a damaged log. Its records are fetched as any that a copy lacks. Blocks.
@@ -214,29 +262,17 @@ impl Mirror {
     }
 }
 
-/// Reads all logs of a node slowly, again and again, so that damage is found before its records are needed.
-pub(super) async fn check(mirrors: Mirrors) {
+/// Looks for the files of all logs of a node, again and again.
+pub(super) async fn check_files(mirrors: Mirrors) {
     let mut rest = AGAIN;
     loop {
         sleep(rest).await;
-        let (begun, mut read) = (Instant::now(), 0);
-        for mirror in &*mirrors.0 {
-            let names = Vec::from_iter(mirror.state().locals.keys().cloned());
-            for name in names {
-                let mut next = Some(0);
-                while let Some(from) = next {
-                    let (of, name) = (mirror.clone(), name.clone());
-                    let step = spawn_blocking(move || of.check_step(&name, from)).await;
-                    let (bytes, rest) = step.unwrap_or_default();
-                    (read, next) = (read + bytes, rest);
-                    if read >= STEP {
-                        sleep(REST * u32::try_from(std::mem::take(&mut read) / STEP).unwrap_or(1))
-                            .await;
-                    }
-                }
-            }
-        }
-        rest = PASS_REST.max(10 * begun.elapsed());
+        let mirrors = mirrors.clone();
+        let logs =
+            spawn_blocking(move || mirrors.0.iter().map(|mirror| mirror.check_files()).sum());
+        rest = PASS_REST.max(
+            LOG_REST * logs.await.map_or(0, |logs: usize| logs.try_into().unwrap_or(u32::MAX)),
+        );
     }
 }
 
@@ -255,13 +291,9 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
         }
         let all =
             Vec::from_iter(mirror.state().damaged().map(|(name, of)| (name.clone(), of.clone())));
-        // Another program could take the space of the old log.
-        if all.is_empty() || mirror.is_at(Level::Hard) {
-            continue;
-        }
-        let (_turn, begun) = (turns.acquire().await, Instant::now());
+        let begun = Instant::now();
         for (name, damage) in all {
-            if let Err(why) = repair(&mirror, &running, &name, damage).await {
+            if let Err(why) = repair(&mirror, &running, &turns, &name, damage).await {
                 tracing::debug!(log = &*name, why, "a damaged log cannot be repaired yet");
                 rest = AGAIN.max(10 * begun.elapsed());
             }
@@ -270,6 +302,29 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
 }
 
 async fn repair(
+    mirror: &Arc<Mirror>,
+    running: &Running<Replica>,
+    turns: &Semaphore,
+    name: &Name,
+    damage: Damage,
+) -> Result<(), String> {
+    if let Some(first) = damage.first {
+        let restored = restore(mirror, running, name, first).await;
+        if let Err(Unrestored::NotYet(why)) = restored {
+            return Err(why);
+        }
+        mirror.end_restore(name, restored.is_ok());
+        return Ok(());
+    }
+    // Another program could take the space of the old log.
+    if mirror.is_at(Level::Hard) {
+        return Ok(());
+    }
+    let _turn = turns.acquire().await;
+    replace(mirror, running, name, damage).await
+}
+
+async fn replace(
     mirror: &Arc<Mirror>,
     running: &Running<Replica>,
     name: &Name,

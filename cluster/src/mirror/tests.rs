@@ -8,8 +8,13 @@ use plimsoll::{LogName, LogOptions, NewRecord, NodeOptions, WriteClass};
 use std::path::Path;
 
 const SHARD: ShardId = ShardId(0);
-const LAYOUT: Layout =
-    Layout { shards: 1, shard_of: |_| Some(SHARD), is_small: |_| false, record_max: 1 << 20 };
+const LAYOUT: Layout = Layout {
+    shards: 1,
+    shard_of: |_| Some(SHARD),
+    is_small: |_| false,
+    record_max: 1 << 20,
+    replace: |_, _, _| Vec::new(),
+};
 
 /// An engine whose log `a` has ten records, and a flipped bit in record 3.
 fn damaged(dir: &Path) -> Node {

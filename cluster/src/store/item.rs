@@ -10,6 +10,12 @@ use serde::{Deserialize, Serialize};
 /// The most data in one record. It fits the engine's smallest file.
 pub(super) const PIECE: usize = 32 << 10;
 
+/// The head of a record that stands for a damaged one. It is no [`Head`], so whoever needs that record fails.
+pub(crate) const LOST: [u8; 1] = [2];
+
+/// The data of a state behind a snapshot that covers all entries.
+pub(super) const COVERS_ALL: [u8; 1] = [1];
+
 /// What a copy must remember of elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ballot {

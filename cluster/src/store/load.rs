@@ -1,6 +1,6 @@
 //! Reads a group's log once, and finds where its entries are. It keeps none of their data.
 
-use super::item::{Assembler, Item, Whole, damaged};
+use super::item::{Assembler, COVERS_ALL, Item, LOST, Whole, damaged};
 use super::{Ballot, Place, Store, Writer};
 use crate::id::Position;
 use crate::planted::{self, Fault};
@@ -22,6 +22,10 @@ pub(crate) struct Loader {
     places: VecDeque<Place>,
     /// The indexes of changes of members.
     changes: Vec<u64>,
+    /// It has begun again behind a lost record.
+    pub(crate) has_lost: bool,
+    /// Nothing has shown yet that this was not the last entry.
+    may_lack_entry: bool,
 }
 
 impl Loader {
@@ -35,6 +39,8 @@ impl Loader {
             first: 0,
             places: VecDeque::new(),
             changes: Vec::new(),
+            has_lost: false,
+            may_lack_entry: false,
         }
     }
 
@@ -44,8 +50,17 @@ impl Loader {
             return Err(damaged(self.next, "records are missing"));
         }
         self.next += 1;
+        if head == LOST {
+            *self = Self { has_lost: true, may_lack_entry: true, ..Self::new(self.next) };
+            return Ok(());
+        }
         let Some(Whole { offset, item, data }) = self.assembler.push(offset, head, body)? else {
             return Ok(());
+        };
+        self.may_lack_entry &= match &item {
+            Item::State { .. } => data != COVERS_ALL,
+            Item::Entry { .. } => false,
+            Item::Snapshot { is_received, .. } => !is_received,
         };
         match item {
             Item::State { ballot, commit } => {
@@ -101,7 +116,8 @@ impl Loader {
             count => self.first + count - 1,
         };
         let has_gap = !self.places.is_empty() && (base.is_none() || self.first > before.index + 1);
-        if self.next != end || has_gap || self.commit > last {
+        let may_lack = self.may_lack_entry || (self.has_lost && self.ballot.term == 0);
+        if self.next != end || has_gap || may_lack || self.commit > last {
             return Err(damaged(end, "entries are missing"));
         }
         if self.places.iter().zip(self.places.iter().skip(1)).any(|(a, b)| a.term > b.term) {

@@ -12,7 +12,7 @@ pub(crate) mod salvage;
 mod tests;
 mod writer;
 
-pub(crate) use item::Ballot;
+pub(crate) use item::{Ballot, LOST};
 pub(crate) use kept::Kept;
 pub(crate) use load::{INDEX_MAX, Loader};
 pub(crate) use writer::{Ends, Writer};
@@ -22,7 +22,7 @@ use crate::id::Position;
 use crate::planted::{self, Fault};
 use crate::wire::{Entry, Snapshot, Unreadable};
 use bytes::Bytes;
-use item::{Assembler, Item, Whole};
+use item::{Assembler, COVERS_ALL, Item, Whole};
 use std::collections::VecDeque;
 
 /// All that memory keeps of an entry for long.
@@ -130,31 +130,37 @@ impl Store {
         })
     }
 
+    /// The last index that can be freed if the newest entries with so many bytes are to stay.
+    pub(crate) fn index_before(&self, bytes: u64) -> u64 {
+        let cut = self.places.back().map_or(0, |last| (last.sum + last.len).saturating_sub(bytes));
+        self.before.index + self.places.partition_point(|place| place.sum + place.len < cut) as u64
+    }
+
     /// The entries from `index` on, if they are in memory.
     pub(crate) fn cached(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
         let from = nth(index, self.cache.front()?.at.index)?;
         Some(self.cache.range(from.min(self.cache.len())..))
     }
 
-    fn stage_state(&mut self) {
+    fn stage_state(&mut self, data: &Bytes) {
         let ballot = match planted::is(Fault::VoteNotWritten) {
             true => Ballot { vote: None, ..self.ballot },
             false => self.ballot,
         };
-        self.writer.stage(Item::State { ballot, commit: self.commit }.records(&Bytes::new()));
+        self.writer.stage(Item::State { ballot, commit: self.commit }.records(data));
     }
 
     pub(crate) fn set_ballot(&mut self, ballot: Ballot) {
         self.ballot = ballot;
         self.writer.enter(ballot.term);
-        self.stage_state();
+        self.stage_state(&Bytes::new());
     }
 
     /// All entries up to `commit` must be staged.
     pub(crate) fn set_commit(&mut self, commit: u64) {
         if commit > self.commit {
             self.commit = commit;
-            self.stage_state();
+            self.stage_state(&Bytes::new());
         }
     }
 
@@ -232,7 +238,8 @@ impl Store {
         self.writer.stage(Item::Snapshot { at, members, is_received }.records(&snapshot.state));
         self.commit = self.commit.max(at.index);
         // The last one may be among what is freed.
-        self.stage_state();
+        let covers_all = !is_received && self.last_index() <= at.index;
+        self.stage_state(&Bytes::from_static(if covers_all { &COVERS_ALL } else { &[] }));
         self.snapshot = Some(snapshot);
         needed
     }

@@ -1,6 +1,6 @@
 //! Puts a group's log together from copies that may each lack any of their records. Pure.
 
-use super::item::{Assembler, Item, Whole};
+use super::item::{Assembler, Item, LOST, Whole};
 use crate::id::Position;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub(crate) struct Remains {
 
 impl Remains {
     pub(crate) fn push(&mut self, offset: u64, head: &[u8], body: &[u8]) {
-        if std::mem::replace(&mut self.end, offset + 1) != offset {
+        if std::mem::replace(&mut self.end, offset + 1) != offset || head == LOST {
             self.assembler = Assembler::default();
             self.entries.range_mut(self.commit + 1..).for_each(|(_, of)| of.is_sure = false);
         }

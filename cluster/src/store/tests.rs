@@ -156,3 +156,23 @@ fn records_have_the_bytes_that_the_format_gives() {
     assert_eq!(heads[durable + 1], [0, 1, 3, 2, 2, 0, 0x81, 0x80, 2]);
     assert_eq!(heads[durable + 2], [1]);
 }
+
+#[test]
+fn a_lost_record_does_no_harm_only_if_a_later_snapshot_covers_it() {
+    for index in [4, 5] {
+        let (mut store, mut log, _) = overwritten();
+        store.put(entry(5, 2, 1), 4);
+        flush(&mut store, &mut log);
+        let covered = log.len() - usize::from(index < 5);
+        let (at, members) = (Position { index, term: 2 }, Members::alone(ME));
+        store.compact(Snapshot { at, members, state: Bytes::new() }, 0, false);
+        flush(&mut store, &mut log);
+        for lost in 0..log.len() {
+            let mut log = log.clone();
+            log[lost].head = LOST.to_vec();
+            let state = |store: Store| (store.ballot(), store.last_index(), store.commit());
+            let expected = (lost < covered).then_some((store.ballot(), 5, index));
+            assert_eq!(load(&log, 0).map(state).ok(), expected, "snapshot {index}, record {lost}");
+        }
+    }
+}

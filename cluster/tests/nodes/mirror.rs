@@ -25,6 +25,7 @@ const LAYOUT: Layout = Layout {
     shard_of: |name| name.starts_with("logs/").then_some(SHARD),
     is_small: |name| name.ends_with('0'),
     record_max: 1 << 20,
+    replace: |_, _, _| Vec::new(),
 };
 
 fn engine(dir: &Path) -> Node {

@@ -14,7 +14,7 @@ use plimsoll_broker::http::responses::DeadResponse;
 use plimsoll_broker_core::access::Right;
 use plimsoll_broker_core::api::{FoundMessage, FoundState};
 
-const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
+const REASONS: [&str; 5] = ["rejected", "attempts", "damaged", "expired", "dropped"];
 /// The fields of the filter in the page's address.
 const FIELDS: [&str; 4] = ["error", "reason", "since", "until"];
 

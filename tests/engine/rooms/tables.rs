@@ -101,7 +101,7 @@ pub(super) const BROKER: House = House {
         ("boot", &["event"]),
         ("receipt", &["api", "event", "wire"]),
         ("message", &["api", "boot", "event", "name", "wire"]),
-        ("logs", &["api"]),
+        ("logs", &["api", "message"]),
         ("access", &["api", "boot"]),
         ("tls", &["api"]),
         ("timetable", &["api", "event", "message", "name"]),

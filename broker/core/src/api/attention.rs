@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `storage`, `balance`, `many_dead`, `dead_trimmed`, `script`, `throttle`, `certificate`, `admin_token`,
-    /// `settings`, `demoted`, `cluster`, or a reason that `explain` gives for a queue.
+    /// `disk`, `memory`, `storage`, `balance`, `damaged`, `many_dead`, `dead_trimmed`, `script`, `throttle`, `certificate`,
+    /// `admin_token`, `settings`, `demoted`, `cluster`, or a reason that `explain` gives for a queue.
     #[serde(deserialize_with = "super::label")]
     pub reason: Label,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for whatever else refuses publishes, a wrong balance, a catalogue that cannot be

@@ -22,7 +22,7 @@ pub enum DeadReason {
     Rejected,
     /// Its attempts are used up.
     Attempts,
-    /// Its record cannot be read.
+    /// Its record is damaged or missing.
     Unreadable,
     /// Its time to live was over.
     Expired,
@@ -37,7 +37,7 @@ impl DeadReason {
         match self {
             Self::Rejected => "rejected",
             Self::Attempts => "attempts",
-            Self::Unreadable => "unreadable",
+            Self::Unreadable => "damaged",
             Self::Expired => "expired",
             Self::Dropped => "dropped",
         }
@@ -47,7 +47,10 @@ impl DeadReason {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let all = [Self::Rejected, Self::Attempts, Self::Unreadable, Self::Expired, Self::Dropped];
-        all.into_iter().find(|reason| reason.name() == name)
+        // Results that versions up to 0.4.0 have stored say so.
+        all.into_iter()
+            .find(|reason| reason.name() == name)
+            .or((name == "unreadable").then_some(Self::Unreadable))
     }
 }
 

@@ -244,7 +244,7 @@ pub struct DeadGroups {
 pub struct DeadGroup {
     /// The first line of their errors, with `*` for numbers and ids. Empty if they have no error. Filters take it as `group`.
     pub group: String,
-    /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    /// `rejected`, `attempts`, `damaged`, `expired` or `dropped`.
     pub reason: String,
     /// The queue from which they came as dead letters. Null if they died in this one.
     pub died_in: Option<String>,

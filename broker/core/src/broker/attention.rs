@@ -5,9 +5,12 @@ use super::Broker;
 use crate::api::{AttentionItem, FullQueue};
 use crate::audit::{Trimmed, counted};
 use crate::name::QueueName;
-use crate::owner::Blocked;
+use crate::owner::{Blocked, DamagedMessages};
 use crate::script::Failing;
-use plimsoll::{Attention, Level, LimitReason, Node};
+use plimsoll::{Attention, DamageStats, Level, LimitReason, Node};
+
+/// A repair stays in the list for a week.
+const REPAIR_TOLD_MS: u64 = 7 * 86_400_000;
 
 #[doc(hidden)]
 impl Broker {
@@ -44,6 +47,10 @@ impl Broker {
         storage
             .chain(self.cluster_attention())
             .chain(self.unbalanced().into_iter().map(of_unbalanced))
+            .chain(self.inner.registry.with_damaged().into_iter().map(of_damaged))
+            .chain(
+                self.nodes().iter().filter_map(|node| of_repairs(node, self.inner.time.wall_ms())),
+            )
             .chain(full)
             .chain(self.throttles_attention())
             .chain(letters)
@@ -113,6 +120,34 @@ fn of_unbalanced((queue, missing, since_ms): (QueueName, i64, u64)) -> Attention
         counted(missing.unsigned_abs(), "confirmed message")
     );
     of_queue("balance", Level::Hard.name(), &queue, since_ms, detail)
+}
+
+fn of_damaged((queue, damaged): (QueueName, DamagedMessages)) -> AttentionItem {
+    let DamagedMessages { first, since_ms, count, is_ordered } = damaged;
+    let (level, waits) = match is_ordered {
+        true => (Level::Hard, ", and later messages that may have its ordering key wait"),
+        false => (Level::Soft, ""),
+    };
+    let detail = format!(
+        "queue {:?} has {}; message {first} is dead{waits} until you delete it with `plimsoll queue cancel`",
+        queue.as_str(),
+        counted(count, "damaged message")
+    );
+    of_queue("damaged", level.name(), &queue, since_ms, detail)
+}
+
+fn of_repairs(node: &Node, now_ms: u64) -> Option<AttentionItem> {
+    let DamageStats { restored, lost, repaired_millis, .. } = node.damage_stats();
+    if restored + lost == 0 || now_ms > repaired_millis + REPAIR_TOLD_MS {
+        return None;
+    }
+    let detail = format!(
+        "{} since the start: {restored} restored, {lost} lost; the broker's log names each. Check the disk and the memory",
+        counted(restored + lost, "damaged record")
+    );
+    let device = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs).next();
+    let item = AttentionItem::new("damaged", Level::Soft.name(), repaired_millis, detail);
+    Some(AttentionItem { device: device.map(|dir| dir.display().to_string()), ..item })
 }
 
 fn of_full(FullQueue { name, since_ms, limit, max }: FullQueue) -> AttentionItem {

@@ -30,4 +30,10 @@ impl Broker {
     pub(crate) fn unbalanced(&self) -> Vec<(QueueName, i64, u64)> {
         self.inner.registry.unbalanced()
     }
+
+    /// Queues that hold damaged messages, by name, and how many.
+    pub(crate) fn with_damaged(&self) -> Vec<(QueueName, u64)> {
+        let all = self.inner.registry.with_damaged().into_iter();
+        all.map(|(queue, damaged)| (queue, damaged.count)).collect()
+    }
 }

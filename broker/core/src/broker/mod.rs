@@ -125,6 +125,8 @@ struct Writers {
     outcomes: Writing,
     traces: Writing,
     quotas: Keeping,
+    /// One for each data directory.
+    upkeep: Vec<crate::logs::background::Task>,
 }
 
 /// A running broker. Cheap to clone.
@@ -193,7 +195,10 @@ impl Broker {
             inner.end_audit(),
             inner.writers.outcomes.stop(),
             inner.writers.traces.stop(),
-            inner.writers.quotas.stop()
+            inner.writers.quotas.stop(),
+            futures_util::future::join_all(
+                inner.writers.upkeep.iter().map(|task| task.stop(STOP_MAX))
+            )
         );
         let closing: Vec<_> = inner
             .nodes

@@ -28,6 +28,8 @@ pub struct BrokerOptions {
     pub wait_max: Duration,
     /// How long an idempotency key counts: 5 minutes by default and at least.
     pub key_window: Duration,
+    /// All stored records are checked for damage once in this time; a week by default.
+    pub scrub_period: Duration,
     /// The most queues: 100,000 by default, and never more.
     pub queues_max: usize,
     /// The most messages in flight in all queues together; 1,000,000 by default.
@@ -72,6 +74,7 @@ impl BrokerOptions {
             receive_max,
             wait_max,
             key_window: Duration::from_millis(KEY_WINDOW_MS),
+            scrub_period: Duration::from_secs(7 * 86_400),
             queues_max: QUEUES_MAX,
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,

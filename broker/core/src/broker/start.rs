@@ -15,7 +15,7 @@ use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
 use crate::feed::Feed;
-use crate::logs::{self, Directory, Store, ends, ends::lock};
+use crate::logs::{self, Directory, Reader, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
 use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
@@ -128,8 +128,8 @@ fn too_many(all: usize, more: &str) -> StartError {
     data(format!("this broker was created with {all} and has no data in {more}: leave {more} out"))
 }
 
-fn read_directory(log: &Log) -> Result<Option<Directory>, StartError> {
-    let mut reader = log.read_from(log.head()).map_err(data)?;
+fn read_directory(node: &Node, log: &Log) -> Result<Option<Directory>, StartError> {
+    let mut reader = Reader::local(log, log.head(), Some(node)).map_err(data)?;
     let Some(record) = reader.next().map_err(data)? else { return Ok(None) };
     let directory = Directory::decode(&record.payload);
     directory.map(Some).map_err(|error| data(format!("{}: {error}", log.name())))
@@ -219,7 +219,7 @@ fn mark(nodes: Vec<Node>, fs: &Arc<dyn FileSystem>) -> Result<Vec<Marked>, Start
     let mut marked = Vec::with_capacity(nodes.len());
     for node in nodes {
         let log = open(&node, logs::DIRECTORY)?;
-        let directory = read_directory(&log)?;
+        let directory = read_directory(&node, &log)?;
         marked.push((node, log, directory));
     }
     Ok(marked)
@@ -246,7 +246,7 @@ fn known(
     let node = marked[holder].0.clone();
     let log = open(&node, logs::CATALOGUE)?;
     let mut loader = Loader::default();
-    let mut reader = log.read_from(log.head()).map_err(data)?;
+    let mut reader = Reader::local(&log, log.head(), Some(&node)).map_err(data)?;
     let mut is_marked = false;
     while let Some(record) = reader.next().map_err(data)? {
         is_marked |= record.payload == cluster::MARK;
@@ -574,6 +574,11 @@ pub(super) async fn start(
         time.clone(),
     );
     let courier = cluster.clone().map(|of| of as _);
+    let mirrors = cluster.as_ref().map(|cluster| cluster.mirrors.clone());
+    let upkeep = nodes
+        .iter()
+        .map(|node| logs::upkeep::start(node, options.scrub_period, mirrors.clone()))
+        .collect();
     let meters = nodes.iter().map(|_| Default::default()).collect();
     Ok(Inner {
         catalogue: catalogue.into(),
@@ -583,6 +588,7 @@ pub(super) async fn start(
             traces: Writing::start(Arc::clone(&traces), first.clone(), traces_log),
             quotas: Keeping::start(Arc::clone(&settings.limiter), first.clone(), &quotas),
             audit: Mutex::new(Some(spawn(audit_writer))),
+            upkeep,
         },
         results: Results { outcomes, traces, receipts: Receipts::new(format.receipt_key) },
         activity: Activity {

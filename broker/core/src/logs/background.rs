@@ -1,5 +1,6 @@
 //! What the logs that are written in the background share: those of audit entries, outcomes and quotas.
 
+use super::Reader;
 use super::open::{NotWhole, open, open_whole};
 use crate::task::spawn;
 use parking_lot::Mutex;
@@ -22,7 +23,7 @@ pub(crate) fn read_back(
         Err(NotWhole::Open(OpenError::Missing(_))) => return Ok(None),
         opened => opened?,
     };
-    let mut reader = log.read_from(from(&log))?;
+    let mut reader = Reader::local(&log, from(&log), None)?;
     while let Some(found) = reader.next()? {
         take(found);
     }

@@ -159,8 +159,16 @@ impl Log {
 
     pub(crate) fn read_from(&self, offset: Offset) -> Result<Reader, ReadError> {
         match self {
-            Self::Local(log) => log.read_from(offset).map(Reader::Local),
+            Self::Local(log) => Reader::local(log, offset, None),
             Self::Replicated(log, _) => log.read_from(offset).map(Reader::Replicated),
+        }
+    }
+
+    /// Reads from an offset on, or from behind the gap there that a repair has declared.
+    pub(crate) fn read_past_gap(&self, from: Offset) -> Result<Reader, ReadError> {
+        match self.read_from(from) {
+            Err(ReadError::Gone { next, .. }) => self.read_from(next),
+            other => other,
         }
     }
 

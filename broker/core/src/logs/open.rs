@@ -1,5 +1,6 @@
 //! Opening the broker's logs.
 
+use super::damage::Repairs;
 use plimsoll::error::{OpenError, Stopped};
 use plimsoll::{Log, LogName, LogOptions, Node};
 use plimsoll_cluster::mirror::Lead;
@@ -16,7 +17,7 @@ pub(crate) enum NotWhole {
     Name(String),
 }
 
-/// Opens a log that must be whole. Blocks.
+/// Opens a log that must be whole, and repairs damage at its end. Blocks.
 ///
 /// # Errors
 /// Of opening it, or that it shows less than it holds.
@@ -28,10 +29,17 @@ pub(super) fn open(node: &Node, name: &str, small: bool, create: bool) -> Result
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
     (options.small, options.create) = (small, create);
-    let log = node.open_log(&name, options)?;
-    match log.stopped() {
-        Some(why) => Err(NotWhole::Stopped { log: name, why }),
-        None => Ok(log),
+    let mut repairs = Repairs::default();
+    loop {
+        let log = node.open_log(&name, options.clone())?;
+        let repaired = match log.stopped() {
+            None => return Ok(log),
+            Some(Stopped::Damaged(damage)) => {
+                repairs.repair(&log, damage, Some(node)).map_err(Stopped::from)
+            }
+            Some(why) => Err(why),
+        };
+        repaired.map_err(|why| NotWhole::Stopped { log: name.clone(), why })?;
     }
 }
 

@@ -3,6 +3,7 @@
 //! The bytes are in `broker/FORMAT.md`. Damage is the engine's business, whose checksums cover a record; here every
 //! sequence of bytes is either a message or an error.
 
+mod damaged;
 mod fields;
 mod large;
 mod life;
@@ -13,6 +14,9 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use damaged::{
+    decode_known_head, has_lost_fields, is_damaged, mark_damaged, mark_damaged_as,
+};
 pub(crate) use large::{Reference, encode_large_headers, long_envelope};
 pub use life::Life;
 pub(crate) use life::put_stamp;
@@ -101,6 +105,9 @@ pub enum BadMessage {
     /// See [`stub`].
     #[error("it is the stub of a finished message")]
     Stub,
+    /// Its record was damaged, and no copy was left.
+    #[error("the message is damaged")]
+    Damaged,
 }
 
 /// The headers of a *stub*: a record without a payload that keeps the offset of a message that was finished before it reached its
@@ -159,6 +166,9 @@ pub fn decode(
     mut millis: u64,
 ) -> Result<(MessageHead, StoredMessage), BadMessage> {
     let (head, fields) = split(headers)?;
+    if is_damaged(headers) {
+        return Err(BadMessage::Damaged);
+    }
     // Some callers want only the headers.
     if headers[0] == large::VERSION && !payload.is_empty() {
         Reference::of(headers, &payload).ok_or(BadMessage::Short)?;
@@ -258,13 +268,16 @@ fn split(headers: &[u8]) -> Result<(MessageHead, Fields<'_>), BadMessage> {
     let mut bytes = crate::wire::Bytes(headers);
     // The version before the length: what another version's length is, is not known here.
     let version = bytes.u8().ok_or(BadMessage::Short)?;
-    if version != VERSION && version != large::VERSION {
+    if version != VERSION && version != large::VERSION && !is_damaged(headers) {
         return Err(BadMessage::Version(version));
     }
     let band = Band::read(&mut bytes);
     let seq = Seq(bytes.u64().ok_or(BadMessage::Short)?);
     let total = bytes.u64().ok_or(BadMessage::Short)?;
     let band = band.map_err(|first| first.map_or(BadMessage::Short, BadMessage::Band))?;
+    if has_lost_fields(headers) {
+        bytes.0 = &[];
+    }
     Ok((MessageHead { seq, band, total }, Fields::new(bytes)))
 }
 

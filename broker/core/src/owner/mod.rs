@@ -35,8 +35,8 @@ pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub(crate) use shard::{
-    Blocked, LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room,
-    check_size,
+    Blocked, DamagedMessages, LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared,
+    VolumeSize, check_room, check_size,
 };
 pub use shard::{Exchange, Exchanges};
 

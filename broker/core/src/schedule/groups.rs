@@ -1,11 +1,13 @@
 //! Ordering groups: the messages of one ordering key go one at a time.
 //!
-//! A message is a *member* of its group from when it is picked until it is finished or dead. A group has several members only after
+//! A message is a *member* of its group from when it is picked until it is finished or dead. A damaged one stays a member while it is dead.
+//! A group has several members only after
 //! a redrive, or when its oldest messages got entries of their own.
 
 use super::index::{Candidate, Obstacle};
 use crate::api::Seq;
 use crate::event::Place;
+use crate::throttle::Label;
 use plimsoll::Offset;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,17 +94,14 @@ impl Groups {
     }
 
     pub(super) fn obstacle(&self, one: &Candidate) -> Option<Obstacle> {
-        if one.label.group == 0 {
-            return None;
-        }
         let member = one.is_single.then_some(one.place);
-        self.first(one.label.group).filter(|first| Some(*first) != member)?;
-        Some(Obstacle {
-            line: line(one.label.group, member),
-            throttle: 0,
-            until: None,
-            is_asked: false,
-        })
+        let has_other = |group| self.first(group).is_some_and(|first| Some(first) != member);
+        let line = match one.label.group {
+            _ if has_other(Label::ANY_GROUP) => Label::ANY_GROUP,
+            group @ 1.. if has_other(group) => line(group, member),
+            _ => return None,
+        };
+        Some(Obstacle { line, throttle: 0, until: None, is_asked: false })
     }
 
     /// About what it takes.

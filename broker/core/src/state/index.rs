@@ -5,7 +5,7 @@ use super::lease_ranges::Leases;
 use super::pacing::Changes;
 use super::tracked::{State, Tracked};
 use crate::api::Seq;
-use crate::event::Place;
+use crate::event::{DeadReason, Place};
 use crate::name::ConsumerName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,8 @@ pub(super) struct Index {
     pub(super) dead: BTreeSet<(Seq, Place)>,
     /// The same by when it died.
     pub(super) died: BTreeSet<(u64, Place)>,
+    /// Those of them that are damaged.
+    pub(super) damaged: BTreeSet<(Seq, Place)>,
     /// How many each named consumer has in flight; each has some.
     holders: BTreeMap<ConsumerName, u64>,
     /// How many those without a name have.
@@ -92,7 +94,9 @@ impl Index {
                 self.link_mortal(place, tracked);
                 self.redelivered += u64::from(tracked.state != State::Untouched);
             }
-            State::Dead(_) => {
+            State::Dead(reason) => {
+                self.damaged
+                    .extend((reason == DeadReason::Unreadable).then_some((tracked.seq, place)));
                 self.dead.insert((tracked.seq, place));
                 self.died.insert((tracked.at_ms, place));
                 self.dead_bytes += u64::from(tracked.bytes);
@@ -148,6 +152,7 @@ impl Index {
             }
             State::Dead(_) => {
                 self.dead.remove(&(tracked.seq, place));
+                self.damaged.remove(&(tracked.seq, place));
                 self.died.remove(&(tracked.at_ms, place));
                 self.dead_bytes -= u64::from(tracked.bytes);
             }

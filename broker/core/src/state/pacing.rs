@@ -4,7 +4,7 @@ use super::Ready;
 use super::queue::Queue;
 use super::tracked::State;
 use crate::api::{Band, Turn};
-use crate::event::{DeliveryId, Hold, Place, Stamp, ThrottleEvent, ThrottleSet};
+use crate::event::{DeadReason, DeliveryId, Hold, Place, Stamp, ThrottleEvent, ThrottleSet};
 use std::collections::BTreeMap;
 
 /// Most queues have none.
@@ -131,6 +131,12 @@ impl Queue {
             return Phase::Fresh;
         }
         match self.tracked.get(&place).map(|tracked| tracked.state) {
+            // Its key waits, because nobody has chosen to go on without it.
+            Some(State::Dead(DeadReason::Unreadable))
+                if !self.settings().ordering_key.is_empty() =>
+            {
+                Phase::Delayed
+            }
             None | Some(State::Dead(_)) => Phase::Over,
             Some(State::Delayed) => Phase::Delayed,
             Some(State::Leased | State::Exhausted | State::Leaving) => Phase::InFlight,

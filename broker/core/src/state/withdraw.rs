@@ -79,10 +79,23 @@ impl Queue {
         Some(Departure { is_in_flight, is_dead, expires: !is_dead && !tracked.redriven })
     }
 
+    /// The first of its damaged messages, when that died, and how many there are.
+    pub(crate) fn damaged(&self) -> Option<(Seq, u64, u64)> {
+        let (seq, place) = self.index.damaged.first()?;
+        Some((*seq, self.tracked.get(place)?.at_ms, self.index.damaged.len() as u64))
+    }
+
     /// The place of a message that was delivered before, or is known by itself for another reason. Numbers rise within a band, so
     /// that few entries are looked at.
     #[must_use]
     pub fn find(&self, seq: Seq) -> Option<Place> {
+        // A damaged message may have a number out of order.
+        if let Some((_, place)) = self.index.damaged.iter().find(|(damaged, _)| *damaged == seq) {
+            return Some(*place);
+        }
+        let is_in_order = |(_, tracked): &(&Place, &Tracked)| {
+            tracked.state != State::Dead(DeadReason::Unreadable)
+        };
         self.bands.keys().find_map(|band| {
             let all = || self.tracked.range(places(*band));
             let (mut low, mut high) =
@@ -90,7 +103,7 @@ impl Queue {
             while low < high {
                 let middle = low + (high - low) / 2;
                 let at = |offset| Place { band: *band, offset: Offset(offset) };
-                match self.tracked.range(at(middle)..at(high)).next() {
+                match self.tracked.range(at(middle)..at(high)).find(is_in_order) {
                     Some((place, tracked)) if tracked.seq == seq => return Some(*place),
                     Some((place, tracked)) if tracked.seq < seq => low = place.offset.0 + 1,
                     // Between the middle and this one there is none.

@@ -5,7 +5,7 @@ use crate::api::{
     TENANT_HEADER, THROTTLES_MAX, Throttle,
 };
 use crate::event::BucketId;
-use crate::message::Properties;
+use crate::message::{Properties, has_lost_fields};
 use crate::tree::CollectTree;
 use siphasher::sip::SipHasher24;
 use std::collections::BTreeMap;
@@ -31,6 +31,11 @@ pub(crate) struct Label {
     pub(crate) is_unclassified: bool,
     /// It has a time to live. Only ordered queues ask.
     pub(crate) expires: bool,
+}
+
+impl Label {
+    /// The group of a damaged message whose ordering key is lost. It may have had any key.
+    pub(crate) const ANY_GROUP: u64 = u64::MAX;
 }
 
 /// Keyed with the broker's secret, so that nobody can aim at another's bucket. The top bit is always set.
@@ -167,6 +172,9 @@ impl Rules {
 
     /// The same from the headers of its record.
     pub(crate) fn label_record(&self, headers: &[u8]) -> Label {
+        if self.is_ordered() && has_lost_fields(headers) {
+            return Label { group: Label::ANY_GROUP, weight: 1, ..Label::default() };
+        }
         let of = Properties::of(headers).ok();
         let is_unclassified = of.is_some_and(Properties::is_unclassified);
         let label =

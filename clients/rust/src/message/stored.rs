@@ -76,7 +76,7 @@ pub struct Origin {
     /// The number that it had there.
     #[serde(deserialize_with = "number", serialize_with = "as_text")]
     pub id: u64,
-    /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    /// `rejected`, `attempts`, `damaged`, `expired` or `dropped`.
     pub reason: String,
     /// How often it was delivered there.
     #[serde(default)]

@@ -242,7 +242,7 @@ pub struct Dead {
     /// Its number; text in JSON.
     #[serde(deserialize_with = "number", serialize_with = "as_text")]
     pub id: u64,
-    /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    /// `rejected`, `attempts`, `damaged`, `expired` or `dropped`.
     pub reason: String,
     /// How often it was delivered.
     pub attempts: u32,

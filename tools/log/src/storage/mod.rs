@@ -40,7 +40,7 @@ impl Command {
     pub fn run(&self, as_json: bool, checks: Option<broker::Checks>) -> Result<(), Failure> {
         match self {
             Self::Append(append) => append.run(as_json),
-            Self::Read(read) => read.run(as_json),
+            Self::Read(read) => read.run(as_json, checks),
             Self::Logs(logs) => logs.run(as_json),
             Self::Truncate(truncate) => truncate.run(as_json),
             Self::Delete(delete) => delete.run(as_json),

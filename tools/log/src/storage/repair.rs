@@ -2,7 +2,7 @@
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
-use crate::storage::broker::{Checks, checks_for, is_of_cluster};
+use crate::storage::broker::{Checks, Queues, checks_for, is_of_cluster};
 use crate::storage::inspect::{finding_json, print_finding, verdict};
 use crate::storage::view::Store;
 use clap::Args;
@@ -16,9 +16,10 @@ use std::path::PathBuf;
 
 /// Repair a damaged log, so that it takes appends again
 ///
-/// Without --yes the command only explains what it would do, and ends with exit code 1 if there is something to repair. A repair
-/// removes the damaged records and declares them lost. The records before and after them stay. It first copies every file that
-/// it changes or removes to `quarantine` in the data directory. No other process may have the directory open.
+/// A broker repairs single records by itself. This command is for what it cannot repair, such as a file that is cut short. Without --yes
+/// it only explains what it would do, and ends with exit code 1 if there is something to repair. A repair removes the damaged records and
+/// declares them lost. The records before and after them stay. It first copies every file that it changes or removes to `quarantine` in
+/// the data directory. No other process may have the directory open.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
@@ -28,8 +29,8 @@ pub struct Repair {
     /// The data directory
     #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
-    /// The log; all logs by default
-    log: Option<LogName>,
+    /// The log, or a queue of a single broker; all logs by default
+    log: Option<String>,
     /// Make the repair, instead of only explaining it
     #[arg(long)]
     yes: bool,
@@ -40,26 +41,41 @@ pub struct Repair {
 impl Repair {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool, checks: Option<Checks>) -> Result<(), Failure> {
+        self.log.iter().try_for_each(|name| Queues::check(&self.dir, name, checks))?;
         let checks = checks_for(&self.dir, checks)?;
         // A damaged layout is among what is repaired, so only the directory and the log's name are checked here.
         let store = Store::open_any_layout(&self.dir)?;
-        if let Some(log) = &self.log {
-            store.log_dir(log)?;
-        }
-        let (plan, kept) = if self.yes {
+        let logs = match &self.log {
+            Some(name) => {
+                Vec::from_iter(Queues::logs(&store, name, Some(checks))?.into_iter().map(Some))
+            }
+            None => vec![None],
+        };
+        if self.yes {
             if is_of_cluster(&self.dir) {
                 self.force.require("a cluster's node repairs itself from the other nodes when it runs, and this repair would hide what it has lost")?;
             }
             crate::storage::store::check_user(&self.dir)?;
-            let done = repair::repair(&OsFileSystem, &SystemClock, &self.dir, self.log.as_ref())?;
-            (done.plan, Some(done.kept))
-        } else {
-            (repair::plan(&OsFileSystem, &self.dir, self.log.as_ref())?, None)
-        };
-        let beyond = self.beyond(checks);
+        }
+        let (mut plan, mut kept) =
+            (Plan { layout: None, logs: Vec::new() }, self.yes.then(Vec::new));
+        for log in &logs {
+            let one = match &mut kept {
+                Some(kept) => {
+                    let done =
+                        repair::repair(&OsFileSystem, &SystemClock, &self.dir, log.as_ref())?;
+                    kept.extend(done.kept);
+                    done.plan
+                }
+                None => repair::plan(&OsFileSystem, &self.dir, log.as_ref())?,
+            };
+            plan.layout = plan.layout.or(one.layout);
+            plan.logs.extend(one.logs);
+        }
+        let beyond = self.beyond(checks, &logs);
         // Else it would be said that nothing is to be repaired, and then what is wrong.
         if as_json || beyond.is_ok() || !plan.is_empty() {
-            print(&plan, kept.as_deref(), as_json)?;
+            print(&plan, kept.as_deref(), &Queues::read(&self.dir, Some(checks)), as_json)?;
         }
         match kept {
             Some(_) => refused(&plan)?,
@@ -69,10 +85,10 @@ impl Repair {
     }
 
     /// What keeps a broker from its work and no repair can mend: files that are missing, records that do not fit together.
-    fn beyond(&self, checks: Checks) -> Result<(), Failure> {
+    fn beyond(&self, checks: Checks, logs: &[Option<LogName>]) -> Result<(), Failure> {
         let of_log = |finding: &Finding| {
-            let log = self.log.as_ref().map(|log| self.dir.join("logs").join(log.as_str()));
-            log.is_none_or(|log| finding.file == log)
+            let is_it = |log: &LogName| finding.file == self.dir.join("logs").join(log.as_str());
+            logs.iter().any(|log| log.as_ref().is_none_or(is_it))
         };
         let findings = (checks.findings)(&self.dir).into_iter();
         let findings: Vec<Finding> = findings.filter(of_log).collect();
@@ -106,7 +122,12 @@ fn refused(plan: &Plan) -> Result<(), Failure> {
     })
 }
 
-fn print(plan: &Plan, kept: Option<&[PathBuf]>, as_json: bool) -> Result<(), Failure> {
+fn print(
+    plan: &Plan,
+    kept: Option<&[PathBuf]>,
+    queues: &Queues,
+    as_json: bool,
+) -> Result<(), Failure> {
     if as_json {
         return output::line(plan_json(plan, kept));
     }
@@ -119,7 +140,7 @@ fn print(plan: &Plan, kept: Option<&[PathBuf]>, as_json: bool) -> Result<(), Fai
         ))?;
     }
     for log in &plan.logs {
-        print_log(log, kept.is_some())?;
+        print_log(log, queues, kept.is_some())?;
     }
     for path in kept.unwrap_or_default() {
         output::line(format_args!("the copies are in {}", path.display()))?;
@@ -127,8 +148,8 @@ fn print(plan: &Plan, kept: Option<&[PathBuf]>, as_json: bool) -> Result<(), Fai
     Ok(())
 }
 
-fn print_log(log: &LogPlan, done: bool) -> Result<(), Failure> {
-    output::line(output::styled(output::BOLD, &log.log))?;
+fn print_log(log: &LogPlan, queues: &Queues, done: bool) -> Result<(), Failure> {
+    output::line(output::styled(output::BOLD, queues.describe(&log.log)))?;
     for finding in &log.damage {
         print_finding(finding)?;
     }

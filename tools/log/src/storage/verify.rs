@@ -3,13 +3,14 @@
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, rate, size, within};
-use crate::storage::broker::{Checks, checks_for};
+use crate::storage::broker::{Checks, Queues, checks_for};
 use crate::storage::inspect::{Kind, finding_json, kind, only_a_folder, settle, style, verdict};
 use clap::Args;
 use indicatif::ProgressBar;
 use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{FileCheck, Finding, Outcome, Verify as Work, VerifyReport};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,6 +60,10 @@ impl Verify {
         printed?;
         let mut report = work.finish();
         let balances = (checks.balances)(&self.dir);
+        let queues = Queues::read(&self.dir, Some(checks));
+        let damaged =
+            report.files_with_findings.iter().filter(|check| check.outcome == Outcome::Damaged);
+        let damaged = BTreeSet::from_iter(damaged.filter_map(|check| queues.of(&check.log)));
         let unbalanced = balances.iter().filter_map(|balance| balance.finding.clone());
         for finding in (checks.findings)(&self.dir).into_iter().chain(unbalanced) {
             report.outcome = report.outcome.max(finding.outcome);
@@ -67,16 +72,25 @@ impl Verify {
         if as_json {
             let mut all = report_json(&report);
             all["balances"] = balances.into_iter().map(|balance| balance.json).collect();
+            all["damaged_queues"] = json!(damaged);
             output::line(all)?;
         } else {
             balances.iter().try_for_each(|balance| output::line(&balance.line))?;
+            damaged.iter().try_for_each(|queue| {
+                output::line(format_args!("queue {queue:?} has damaged files"))
+            })?;
             // The findings that belong to no single file.
             report.findings.iter().try_for_each(print_finding)?;
             print_sum(&report, start.elapsed().as_secs_f64())?;
         }
         let of_files = report.files_with_findings.iter().flat_map(|check| &check.findings);
         let all: Vec<Finding> = report.findings.iter().chain(of_files).cloned().collect();
+        let next =
+            "; a broker repairs single records when it reads them, and `repair` mends the rest";
+        let has_damaged_file =
+            report.files_with_findings.iter().any(|check| check.outcome == Outcome::Damaged);
         verdict(report.outcome, &all)
+            .map_err(|failure| if has_damaged_file { failure.and(next) } else { failure })
     }
 
     fn threads(&self) -> usize {

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use testkit::until;
 
 #[test]
-fn a_damaged_message_is_missing_until_an_operator_has_it_delivered_again() {
+fn a_message_that_is_cut_off_is_missing_until_an_operator_has_it_delivered_again() {
     let dir = Dir::new();
     let data = dir.data();
     let line = |broker: &Running, rest: &str| format!("queue --url {} {rest}", broker.url());
@@ -38,7 +38,7 @@ fn a_damaged_message_is_missing_until_an_operator_has_it_delivered_again() {
     let bytes = std::fs::read(&path).unwrap();
     let at = bytes.windows(7).position(|window| window == b"fragile").unwrap() as u64;
     let file = std::fs::File::options().write(true).open(path).unwrap();
-    file.write_all_at(b"F", at).unwrap();
+    file.set_len(at).unwrap();
     drain();
     let wrong = "202 confirmed = 0 held + 201 acknowledged + 1 missing";
     assert!(queue(&broker, "show jobs").text().contains(wrong));
@@ -47,7 +47,7 @@ fn a_damaged_message_is_missing_until_an_operator_has_it_delivered_again() {
     });
     queue(&broker, "reconcile jobs --redeliver --yes").exits(2).says(&["nothing was changed"]);
 
-    file.write_all_at(b"f", at).unwrap();
+    file.write_all_at(&bytes[at as usize..], at).unwrap();
     until("the files say so too", || run("verify {}", &data).text().contains(wrong));
     run("verify {}", &data).exits(1).says(&["lacks 1 confirmed message"]);
     queue(&broker, "reconcile jobs --yes").exits(2);

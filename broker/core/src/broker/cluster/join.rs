@@ -154,6 +154,7 @@ pub(in crate::broker) fn layout(record_max: u64) -> Layout {
                 .any(|of| name.starts_with(of))
         },
         record_max,
+        replace: logs::replace,
     }
 }
 

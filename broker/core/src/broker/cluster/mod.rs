@@ -102,7 +102,7 @@ impl ClusterOptions {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     running: Running<Replica>,
-    mirrors: Mirrors,
+    pub(super) mirrors: Mirrors,
     /// Its broker, once that has started.
     inner: OnceLock<Weak<Inner>>,
     account: OnceLock<Arc<crate::reserve::Account>>,

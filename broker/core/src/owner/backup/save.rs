@@ -266,6 +266,10 @@ impl Logs {
                             None => out.put(place, stored, record.payload),
                         },
                         Err(BadMessage::Stub) => {}
+                        Err(BadMessage::Damaged) => out.note_lost(
+                            place,
+                            message::decode_head(record.headers).map_or(Seq(0), |head| head.seq),
+                        ),
                         // What salvage puts in the place of a record.
                         Err(_) if record.headers.is_empty() => out
                             .note(format_args!("{}, record {offset}: no copy has it", log.name())),

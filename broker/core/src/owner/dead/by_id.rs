@@ -288,7 +288,7 @@ fn first_from(
 ) -> Result<Option<(Offset, Seq)>, ReadError> {
     while from < to {
         let read = log.read_from(from).and_then(|mut reader| {
-            reader.next_with(|offset, _, found| (offset, message::decode_head(found.headers).ok()))
+            reader.next_with(|offset, _, found| (offset, message::decode_known_head(found.headers)))
         });
         from = match read {
             Ok(Some((offset, Some(head)))) => {

@@ -1,13 +1,14 @@
 //! Messages whose time to live is over. None is delivered; those that stand first, or were delivered before, are removed when
 //! it is over, and before a publisher is told that the queue is full.
 
+use super::damaged::end_damaged;
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{QueueId, Seq};
 use crate::boot::Time;
 use crate::bounds;
 use crate::event::{DeadReason, Event, Place};
 use crate::owner::shard::{
-    Excerpts, LaneLog, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
+    Damaged, Excerpts, LaneLog, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
     read_places, until_ms, wanted,
 };
 use crate::state::NEVER;
@@ -26,6 +27,8 @@ pub(crate) struct Swept {
     alive: Vec<(Place, u64)>,
     /// Of the expired ones, if the queue keeps outcomes.
     excerpts: Excerpts,
+    /// They would keep those behind them from expiring.
+    damaged: Vec<Damaged>,
 }
 
 impl Deliveries {
@@ -147,6 +150,7 @@ impl Deliveries {
         if self.set_sweeping(shard, queue, false).is_none() || shard.mode != Mode::Running {
             return FollowUp::Nothing;
         }
+        end_damaged(shard, queue, &swept.damaged);
         shard.add_excerpts(swept.excerpts);
         shard.fit_expired(queue, &mut swept.over);
         self.remove_expired(shard, queue, swept.over);
@@ -215,6 +219,10 @@ fn look_from(log: &LaneLog, first: Place, time: &Time, swept: &mut Swept) -> Res
             // Delivery passes over the gap.
             swept.alive.push((place, NEVER));
             return Ok(());
+        }
+        if let Some(damaged) = Damaged::of(place, &record.headers, &record.payload) {
+            swept.damaged.push(damaged);
+            continue;
         }
         let read = message_of(place.band, record);
         // What is no message does not expire: it is passed over, or dies, when it is to be delivered.

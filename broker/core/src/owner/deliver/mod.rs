@@ -5,6 +5,7 @@
 
 mod choose;
 mod control;
+mod damaged;
 mod dispatch;
 mod expiry;
 mod keys;

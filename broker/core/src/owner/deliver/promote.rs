@@ -1,6 +1,7 @@
 //! Messages whose turn has come: those whose delay is over, and those that take turns by key. Their records are read a little
 //! before somebody wants them; from then on they are as messages that are ready again.
 
+use super::damaged::end_damaged;
 use super::keys::{Keys, Whose};
 use super::read::{may_read, note_read, read_ahead};
 use super::{Deliveries, Done, FollowUp, Sink};
@@ -119,6 +120,7 @@ impl Deliveries {
         queue: QueueId,
         read: Option<Promoted>,
     ) -> FollowUp {
+        read.iter().for_each(|promoted| end_damaged(shard, queue, &promoted.read.damaged));
         let (Some(runtime), Some(own)) = (shard.queues.get(&queue), self.queues.get_mut(&queue))
         else {
             return FollowUp::Nothing;

@@ -1,5 +1,6 @@
 //! What is read for deliveries and looks: ahead in a band, and single messages wherever they are.
 
+use super::damaged::end_damaged;
 use super::running::end_cancelled;
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, NewMessage, QueueId, Seq, Turn};
@@ -42,6 +43,7 @@ impl Deliveries {
     }
 
     pub(super) fn read_done(&mut self, shard: &mut Shard<impl Sink>, read: ReadDone) -> FollowUp {
+        end_damaged(shard, read.queue, &read.damaged);
         if !read.gaps.is_empty()
             && let Some(mut state) = shard.state.queue_mut(read.queue)
         {

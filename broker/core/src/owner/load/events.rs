@@ -11,7 +11,6 @@ use crate::state::memory::Forecast;
 use crate::state::{self, Frame, Replay};
 use crate::tree::CollectTree;
 use crate::young::YoungReplay;
-use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Offset};
 use std::collections::HashSet;
 
@@ -48,7 +47,7 @@ fn read_entries(
     take: &mut dyn FnMut(Offset, Entry) -> Result<(), BadEvent>,
 ) -> Result<(), LoadError> {
     let read = |error| LoadError::Read { log: events.name().clone(), error };
-    let mut reader = events.read_from(from).map_err(read)?;
+    let mut reader = events.read_past_gap(from).map_err(read)?;
     while let Some(record) = reader.next().map_err(read)? {
         let taken = Entry::decode(&record.payload).and_then(|entry| take(record.offset, entry));
         taken.map_err(|error| LoadError::Record {
@@ -101,11 +100,8 @@ pub(super) fn find_relocated(
     time: &Time,
 ) -> Result<(), LoadError> {
     let read = |error| LoadError::Read { log: side.name().clone(), error };
-    let reader = match side.read_from(side.head()) {
-        Err(ReadError::Gone { next, .. }) => side.read_from(next),
-        other => other,
-    };
-    let (mut reader, frame) = (reader.map_err(read)?, Frame::from(time.stamp()));
+    let (mut reader, frame) =
+        (side.read_past_gap(side.head()).map_err(read)?, Frame::from(time.stamp()));
     while let Some(copy) = reader.next().map_err(read)? {
         relocation_event(&copy).inspect(|event| state.apply(event, &frame));
     }
@@ -120,8 +116,9 @@ pub(super) fn scan(
 ) -> Result<(YoungReplay, Snapshots), LoadError> {
     let (now, mut young, mut snapshots) =
         (time.stamp(), YoungReplay::default(), Snapshots::default());
-    let (mut begun, mut found) = (None, 0);
+    let (mut begun, mut found, mut count) = (None, 0, 0);
     read_entries(events, events.head(), &mut |offset, entry| {
+        count += 1;
         young.take(offset, &entry);
         match entry {
             Entry::SnapshotBegin { parts } => {
@@ -150,7 +147,11 @@ pub(super) fn scan(
         Ok(())
     })?;
     if events.head() > Offset(0) && snapshots.whole.is_none() {
-        // Without it leases and finished messages of the part that is gone would be taken for neither.
+        if events.head().plus(count) < events.durable() {
+            tracing::error!(log = %events.name(), "the snapshot is lost: finished messages may be delivered again, and schedules may be missing");
+            return Ok((young, snapshots));
+        }
+        // Files are missing. They can be brought back, so nothing is guessed.
         return Err(LoadError::Said(format!(
             "{} begins at {} without a whole snapshot: bring back the segments before it",
             events.name(),

@@ -451,7 +451,7 @@ pub(super) fn last_head(log: &LaneLog) -> Result<Option<message::MessageHead>, L
     let end = gaps::end_before(&gaps::declared(&log.own), log.durable());
     let Some(last) = end.0.checked_sub(1) else { return Ok(None) };
     let head = log.read_from(Offset(last)).and_then(|mut reader| {
-        reader.next_with(|_, _, found| message::decode_head(found.headers).ok())
+        reader.next_with(|_, _, found| message::decode_known_head(found.headers))
     });
     if matches!(head, Ok(Some(None))) {
         tracing::error!(log = %log.name(), offset = last, "the last record is not a message");
@@ -475,12 +475,7 @@ fn restore_carried(
         if has_enough && !has_long {
             break;
         }
-        let reader = match log.read_from(part.start) {
-            // A repair has declared the first records lost.
-            Err(ReadError::Gone { next, .. }) => log.read_from(next),
-            other => other,
-        };
-        let mut reader = reader.map_err(read)?;
+        let mut reader = log.read_past_gap(part.start).map_err(read)?;
         while let Some(record) = reader.next().map_err(read)?.filter(|of| of.offset < part.end) {
             if let Some(all) = dedup::saved::decode(&record.payload) {
                 for (of, before) in all {

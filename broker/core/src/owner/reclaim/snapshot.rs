@@ -19,6 +19,9 @@ const GROWTH_WAIT: Duration = Duration::from_secs(30);
 /// Commands wait at most so long for files to be freed.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// The largest snapshot that gets a copy.
+const COPIED_MAX: u64 = 1 << 20;
+
 type Parts = Vec<Vec<u8>>;
 
 fn size(parts: &Parts) -> u64 {
@@ -97,6 +100,12 @@ async fn choose(
         needs.details = size(&parts).saturating_sub(needs.later + balance.file_size()) / 2 * 3;
     }
     (size(&parts) <= max || !may_wait).then_some((parts, detail))
+}
+
+/// A small snapshot is written twice, so that it survives a damaged record. A cluster has its replicas for that.
+fn wants_copy(shard: &Shard<impl Sink>, parts: &Parts) -> bool {
+    let is_affordable = size(parts) <= COPIED_MAX && 2 * size(parts) <= limits(shard).0;
+    is_affordable && shard.store.lead().is_none() && !shard.funds.is_any_disk_full()
 }
 
 /// How far a snapshot is.
@@ -240,9 +249,11 @@ impl Reclaimer {
                 // The details are written as soon as there is space again.
                 shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full()
                     || shard.state.history.is_merged;
-                memory.set(size(&parts));
-                self.snapshot.running = Some(memory);
-                self.write_snapshot(shard, parts);
+                let copy = wants_copy(shard, &parts).then(|| parts.clone());
+                let bytes = size(&parts) + copy.as_ref().map_or(0, size);
+                memory.set(bytes);
+                (self.snapshot.running, self.snapshot.last_bytes) = (Some(memory), bytes);
+                self.write_snapshot(shard, parts, copy);
                 None
             }
             None => Some((since, shard.time.elapsed() + RETRY)),
@@ -283,24 +294,25 @@ impl Reclaimer {
         });
     }
 
-    fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts) {
+    fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts, copy: Option<Parts>) {
         shard.stats.snapshots += 1;
         shard.memory.note_snapshot();
-        (self.snapshot.last_bytes, self.snapshot.last_least) =
-            (size(&parts), shard.funds.needs.now);
+        self.snapshot.last_least = shard.funds.needs.now;
         self.snapshot.events_before = shard.journal.event_bytes();
         let begin = Arc::new(AtomicU64::new(0));
-        for entry in Entry::snapshot(parts) {
+        let entries = Vec::from_iter([parts].into_iter().chain(copy).flat_map(Entry::snapshot));
+        let last = entries.len() - 1;
+        for (nth, entry) in entries.into_iter().enumerate() {
             let begin = Arc::clone(&begin);
             let done = Arc::clone(&self.snapshot.done);
             let then: Option<Then> = match entry {
-                Entry::SnapshotBegin { .. } => Some(Box::new(move |durable| {
+                Entry::SnapshotBegin { .. } if nth == 0 => Some(Box::new(move |durable| {
                     if let Ok(offset) = durable {
                         begin.store(offset.0 + 1, Ordering::Relaxed);
                     }
                 })),
                 // In order: its begin is durable when this is.
-                Entry::SnapshotEnd { .. } => Some(Box::new(move |durable| {
+                Entry::SnapshotEnd { .. } if nth == last => Some(Box::new(move |durable| {
                     if durable.is_ok() {
                         done.store(begin.load(Ordering::Relaxed), Ordering::Relaxed);
                     }

@@ -72,6 +72,11 @@ impl<D: Sink> Shard<D> {
     /// Writes a change of a queue's schedules, and applies it.
     pub(crate) fn change_timetable(&mut self, queue: QueueId, change: Change) {
         self.journal.push(&change.entry(queue), None);
+        // Nothing could rebuild a definition whose record is damaged. A cluster has its replicas.
+        let is_definition = matches!(change, Change::Set(..) | Change::Delete(_));
+        if is_definition && self.store.lead().is_none() && !self.funds.is_any_disk_full() {
+            self.journal.push(&change.entry(queue), None);
+        }
         self.state.change_timetable(queue, change);
     }
 

@@ -39,10 +39,10 @@ pub(super) use pages::PagePin;
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};
 pub(super) use read::{
-    Completer, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range, read_up_to,
-    until_ms, wanted,
+    Completer, Damaged, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range,
+    read_up_to, until_ms, wanted,
 };
-pub(crate) use registry::{Listed, Registry};
+pub(crate) use registry::{DamagedMessages, Listed, Registry};
 pub(crate) use reserve::Blocked;
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, Shared};

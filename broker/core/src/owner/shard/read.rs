@@ -7,7 +7,7 @@ use super::{Shard, Shared, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
 use crate::bounds;
-use crate::event::Place;
+use crate::event::{DeliveredItem, DeliveryId, Place};
 use crate::logs::Log;
 use crate::message::{self, Life, Reference};
 use crate::share::{Sharer, Taken, Tenant};
@@ -31,6 +31,8 @@ pub(crate) struct ReadDone {
     pub(crate) found: Vec<Loaded>,
     /// What is no message of ours, or was truncated.
     pub(crate) lost: Vec<Wanted>,
+    /// Those that are known to be damaged. If they were wanted by themselves, they are lost too.
+    pub(crate) damaged: Vec<Damaged>,
     /// Where the log holds no message. A damaged record is lost, but is no gap.
     pub(crate) gaps: Vec<(Band, Range<Offset>)>,
     pub(crate) error: Option<ReadError>,
@@ -38,12 +40,40 @@ pub(crate) struct ReadDone {
 
 impl ReadDone {
     pub(crate) const fn new(queue: QueueId, what: Read) -> Self {
-        Self { queue, what, found: Vec::new(), lost: Vec::new(), gaps: Vec::new(), error: None }
+        Self {
+            queue,
+            what,
+            found: Vec::new(),
+            lost: Vec::new(),
+            damaged: Vec::new(),
+            gaps: Vec::new(),
+            error: None,
+        }
     }
 
     /// Keeps the queue from waiting for messages that this read has shown not to exist.
     pub(crate) fn pass_gaps(&self, state: &mut Queue) {
         self.gaps.iter().for_each(|(band, gap)| state.pass_gap(*band, gap.clone()));
+    }
+}
+
+/// A message of which no good copy was left.
+#[derive(Debug)]
+pub(crate) struct Damaged {
+    pub(crate) item: DeliveredItem,
+    pub(crate) headers: Vec<u8>,
+}
+
+impl Damaged {
+    /// `None` for any other record.
+    #[inline]
+    pub(crate) fn of(place: Place, headers: &[u8], payload: &[u8]) -> Option<Self> {
+        if !message::is_damaged(headers) {
+            return None;
+        }
+        let id = DeliveryId { seq: message::decode_head(headers).ok()?.seq, place, attempt: 0 };
+        let bytes = message::decode_size(headers, payload.len()).unwrap_or(0).try_into().ok()?;
+        Some(Self { item: DeliveredItem { id, bytes }, headers: headers.to_vec() })
     }
 }
 
@@ -239,26 +269,29 @@ pub(crate) fn read_range(
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
         next = reader.position();
-        while done.found.len() < most && bytes < bytes_max {
+        while done.found.len() + done.damaged.len() < most && bytes < bytes_max {
             let Some(record) = reader.next()? else {
                 next = next.max(reader.position());
                 break;
             };
             let offset = record.offset;
             next = offset.plus(1);
-            match message_of(band, record) {
-                Ok(loaded) => {
-                    done.gaps
-                        .extend((after_message < offset).then_some((band, after_message..offset)));
-                    after_message = next;
-                    bytes += loaded.bytes();
-                    done.found.push(loaded);
-                }
-                Err(message::BadMessage::Stub) => {}
-                Err(error) => {
-                    tracing::error!(log = %log.name(), offset = offset.0, %error, "a record is not a message; skipped");
-                }
+            match Damaged::of(Place { band, offset }, &record.headers, &record.payload) {
+                Some(damaged) => done.damaged.push(damaged),
+                None => match message_of(band, record) {
+                    Ok(loaded) => {
+                        bytes += loaded.bytes();
+                        done.found.push(loaded);
+                    }
+                    Err(message::BadMessage::Stub) => continue,
+                    Err(error) => {
+                        tracing::error!(log = %log.name(), offset = offset.0, %error, "a record is not a message; skipped");
+                        continue;
+                    }
+                },
             }
+            done.gaps.extend((after_message < offset).then_some((band, after_message..offset)));
+            after_message = next;
         }
         Ok(())
     })();
@@ -283,7 +316,7 @@ fn read_within(
     (mut bytes, mut failures): (usize, usize),
 ) -> ReadDone {
     let mut found = Vec::new();
-    let (mut lost, mut gaps) = (Vec::new(), Vec::new());
+    let (mut lost, mut damaged, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
     let mut failed = None;
     // A reader that stands at the next message saves the search for it.
     let mut last: Option<(Band, LaneReader<'_>)> = None;
@@ -309,8 +342,15 @@ fn read_within(
             }
             (None, None) => continue,
         };
-        let message = |record: Record| message_of(place.band, record).ok();
-        match record.map(|record| record.filter(|record| record.offset == at).and_then(message)) {
+        let record = record.map(|record| record.filter(|record| record.offset == at));
+        if let Ok(Some(record)) = &record
+            && let Some(found) = Damaged::of(place, &record.headers, &record.payload)
+        {
+            lost.push(one);
+            damaged.push(found);
+            continue;
+        }
+        match record.map(|record| message_of(place.band, record?).ok()) {
             Ok(Some(loaded)) => {
                 bytes = bytes.saturating_sub(loaded.bytes().max(256));
                 found.push(loaded);
@@ -324,7 +364,7 @@ fn read_within(
         }
     }
     let (queue, what) = (sources.queue, Read::Again(places));
-    ReadDone { queue, what, found, lost, gaps, error: failed }
+    ReadDone { queue, what, found, lost, damaged, gaps, error: failed }
 }
 
 /// Reads single messages, up to the bounds of the look-ahead. Blocks.

@@ -47,11 +47,22 @@ pub(crate) struct Listed {
     trouble: Mutex<Option<(u64, String)>>,
     /// Since when its balance is wrong, in Unix milliseconds, and how many messages are missing.
     missing: Mutex<Option<(u64, i64)>>,
+    damaged: Mutex<Option<DamagedMessages>>,
     pub(crate) letters: LetterState,
     script: Mutex<Option<Arc<QueueScript>>>,
     webhook: Mutex<WebhookState>,
     payload_max: AtomicUsize,
     keeps_countdowns: AtomicBool,
+}
+
+/// The dead messages of a queue that are damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DamagedMessages {
+    pub(crate) first: crate::api::Seq,
+    pub(crate) since_ms: u64,
+    pub(crate) count: u64,
+    /// Other messages wait for them.
+    pub(crate) is_ordered: bool,
 }
 
 /// More dead messages of one queue raise an alert.
@@ -87,6 +98,7 @@ impl Listed {
             activity: Mutex::default(),
             trouble: Mutex::new(None),
             missing: Mutex::new(None),
+            damaged: Mutex::new(None),
             letters: LetterState::default(),
             script: Mutex::new(None),
             webhook: Mutex::default(),
@@ -411,8 +423,14 @@ impl Registry {
         listed.in_flight.store(counts.in_flight, Ordering::Relaxed);
         listed.delayed.store(counts.delayed, Ordering::Relaxed);
         listed.redelivered.store(counts.redelivered, Ordering::Relaxed);
-        let was_many = listed.dead.swap(counts.dead, Ordering::Relaxed) > MANY_DEAD;
-        if counts.dead > MANY_DEAD && !was_many {
+        let dead_before = listed.dead.swap(counts.dead, Ordering::Relaxed);
+        if dead_before + counts.dead > 0 {
+            let is_ordered = runtime.is_ordered();
+            *listed.damaged.lock() = state.damaged().map(|(first, since_ms, count)| {
+                DamagedMessages { first, since_ms, count, is_ordered }
+            });
+        }
+        if counts.dead > MANY_DEAD && dead_before <= MANY_DEAD {
             listed.many_dead_ms.store(time.wall_ms(), Ordering::Relaxed);
         }
         listed.paused.store(state.paused(), Ordering::Relaxed);
@@ -616,6 +634,16 @@ impl Registry {
             (dead > MANY_DEAD).then(|| (name.clone(), dead, since_ms))
         });
         many.collect()
+    }
+
+    /// Queues with damaged messages, by name.
+    pub(crate) fn with_damaged(&self) -> Vec<(QueueName, DamagedMessages)> {
+        let queues = self.read();
+        queues
+            .by_name
+            .iter()
+            .filter_map(|(name, listed)| Some((name.clone(), (*listed.damaged.lock())?)))
+            .collect()
     }
 
     /// Queues whose balance is wrong, by name: how many messages are missing, and since when.

@@ -3,7 +3,7 @@
 use crate::api::QueueId;
 use crate::event::wire::Reader;
 use crate::event::{DeliveryId, Event, Place, codec};
-use crate::message::decode_head;
+use crate::message::{decode_head, has_lost_fields};
 use crate::state::pages::{self, Row};
 use plimsoll::{Offset, Record};
 
@@ -47,6 +47,10 @@ pub(crate) fn relocation_event(copy: &Record) -> Option<Event> {
 
 /// The record as it was in its queue's log, if the copy is of that place.
 pub(crate) fn unwrap_relocated(queue: QueueId, place: Place, mut record: Record) -> Option<Record> {
+    // Nothing in it can say whose it is.
+    if has_lost_fields(&record.headers) {
+        return Some(Record { offset: place.offset, ..record });
+    }
     let (of_queue, of_place, millis, len) = split(&record.payload)?;
     ((of_queue, of_place) == (queue, place)).then(|| {
         record.payload.drain(..len);

@@ -56,6 +56,7 @@ pub(super) fn write(
     text.single("queues_left_out", "gauge", help, more);
     troubled(text, broker, &grant.prefix);
     unbalanced(text, broker, &grant.prefix);
+    damaged(text, broker, &grant.prefix);
     gauges(text, &queues, asked);
     if asked {
         counters(text, broker, &queues);
@@ -82,6 +83,17 @@ fn unbalanced(text: &mut Text, broker: &Broker, covered: &str) {
         all.filter(|(queue, ..)| queue.as_str().starts_with(covered)).take(QUEUES_MAX)
     {
         text.sample("queue_missing_messages", &[("queue", queue.as_str())], missing);
+    }
+}
+
+fn damaged(text: &mut Text, broker: &Broker, covered: &str) {
+    let help = "Dead messages whose records are damaged. Absent while there are none.";
+    text.family("queue_damaged_messages", "gauge", help);
+    let all = broker.with_damaged().into_iter();
+    for (queue, count) in
+        all.filter(|(queue, _)| queue.as_str().starts_with(covered)).take(QUEUES_MAX)
+    {
+        text.sample("queue_damaged_messages", &[("queue", queue.as_str())], count);
     }
 }
 

@@ -4,7 +4,7 @@ use super::Text;
 use crate::broker::Broker;
 use crate::service::Service;
 use plimsoll::pressure::DiskReading;
-use plimsoll::{LimitReason, WriteClass};
+use plimsoll::{DamageStats, LimitReason, WriteClass};
 
 pub(super) fn write(text: &mut Text, service: &Service) {
     let Service { broker, refused, budget, .. } = service;
@@ -54,6 +54,7 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     let journaled: u64 = broker.nodes().iter().map(|node| node.stats().journal_bytes).sum();
     let help = "What the journal holds, and the logs' own files may not have yet.";
     text.single("journal_bytes", "gauge", help, journaled);
+    damage(text, broker);
     delays(text, broker);
     let name = "publishes_refused_total";
     text.family(name, "counter", "Refused publishes: each message once.");
@@ -77,6 +78,41 @@ pub(super) async fn write_usage(text: &mut Text, broker: &Broker) {
             text.sample(name, &[("dir", &dir), ("part", part)], bytes);
         }
     }
+}
+
+fn damage(text: &mut Text, broker: &Broker) {
+    let mut of_nodes = |name: &str, kind: &str, help: &str, value: fn(DamageStats) -> u64| {
+        text.family(name, kind, help);
+        for node in broker.nodes() {
+            let dir = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs).next();
+            text.sample(
+                name,
+                &[("dir", &dir.unwrap_or_default().display().to_string())],
+                value(node.damage_stats()),
+            );
+        }
+    };
+    of_nodes(
+        "records_restored_total",
+        "counter",
+        "Damaged records that are whole again.",
+        |stats| stats.restored,
+    );
+    of_nodes("records_lost_total", "counter", "Damaged records without a good copy.", |stats| {
+        stats.lost
+    });
+    of_nodes("scrub_findings_total", "counter", "How often the scrub has met damage.", |stats| {
+        stats.scrub_findings
+    });
+    of_nodes("scrub_bytes_total", "counter", "What the scrub has read.", |stats| {
+        stats.scrubbed_bytes
+    });
+    of_nodes("scrub_bytes_left", "gauge", "About what is left of its present pass.", |stats| {
+        stats.scrub_bytes_left
+    });
+    of_nodes("scrub_passes_total", "counter", "How often it has read all logs.", |stats| {
+        stats.scrub_passes
+    });
 }
 
 fn delays(text: &mut Text, broker: &Broker) {

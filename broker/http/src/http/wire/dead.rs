@@ -15,7 +15,7 @@ use std::borrow::Cow;
 pub struct DeadOut {
     /// Its id in its queue.
     pub id: String,
-    /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    /// `rejected`, `attempts`, `damaged`, `expired` or `dropped`.
     pub reason: Cow<'static, str>,
     /// How often it was delivered.
     pub attempts: u32,
@@ -144,7 +144,7 @@ impl TryFrom<FilterRequest> for DeadFilter {
     fn try_from(of: FilterRequest) -> Result<Self, Problem> {
         let FilterRequest { error, group, reason, since_ms, until_ms } = of;
         let known = |name: String| {
-            let all = "rejected, attempts, unreadable, expired or dropped";
+            let all = "rejected, attempts, damaged, expired or dropped";
             DeadReason::named(&name)
                 .ok_or_else(|| Problem::invalid(format!("reason is {name:?}; expected {all}")))
         };

@@ -22,7 +22,7 @@ pub struct OneMessageResponse<'a> {
     /// The consumer that has it in flight, if it gave a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumer: Option<Cow<'a, str>>,
-    /// Why a dead message died: `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    /// Why a dead message died: `rejected`, `attempts`, `damaged`, `expired` or `dropped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Cow<'static, str>>,
     /// When a dead message died, Unix milliseconds.

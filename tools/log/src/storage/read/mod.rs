@@ -8,6 +8,7 @@ use crate::output::failure::{Exit, Failure};
 use crate::output::numbers;
 use crate::output::numbers::whole;
 use crate::signals::Interrupt;
+use crate::storage::broker::{Checks, Queues};
 use crate::storage::view::{self, Store, Unsettled, View};
 use clap::Args;
 use plimsoll::clock::{Clock, SystemClock};
@@ -38,8 +39,8 @@ pub struct Read {
     /// The data directory
     #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
-    /// The log
-    log: LogName,
+    /// The log, or a queue of a single broker that has one log
+    log: String,
     /// Begin at this offset
     #[arg(long, value_name = "N", conflicts_with = "since", value_parser = whole::<u64>)]
     from: Option<u64>,
@@ -65,12 +66,21 @@ pub struct Read {
 
 impl Read {
     /// Runs it.
-    pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+    pub(crate) fn run(&self, as_json: bool, checks: Option<Checks>) -> Result<(), Failure> {
+        Queues::check(&self.dir, &self.log, checks)?;
         let store = Store::open(&self.dir)?;
-        let dir = store.log_dir(&self.log)?;
-        let (mut view, unsettled) = view::settled(&store, &self.log, &dir, self.unconfirmed)?;
+        let logs = Queues::logs(&store, &self.log, checks)?;
+        let [log] = logs.as_slice() else {
+            let all = Vec::from_iter(logs.iter().map(LogName::as_str)).join(", ");
+            return Err(Failure::usage(format!(
+                "queue {:?} has several logs; name one of {all}",
+                self.log
+            )));
+        };
+        let dir = store.log_dir(log)?;
+        let (mut view, unsettled) = view::settled(&store, log, &dir, self.unconfirmed)?;
         if let Some(why) = unsettled {
-            self.note_hidden(&view, why);
+            Self::note_hidden(log, &view, why);
         }
         let interrupt = if self.follow { Some(Interrupt::watch()?) } else { None };
         let start = self.start(&mut view)?;
@@ -102,8 +112,8 @@ impl Read {
     }
 
     /// Tells how many records are there that are not printed.
-    fn note_hidden(&self, view: &View, why: Unsettled) {
-        let (log, why) = (&self.log, why.reason());
+    fn note_hidden(log: &LogName, view: &View, why: Unsettled) {
+        let why = why.reason();
         let are = |count: u64| if count == 1 { "is" } else { "are" };
         match (view.hidden(), view.unconfirmed()) {
             (0, 0) => {}

@@ -84,7 +84,7 @@ pub(super) async fn elsewhere(queue: &Queue) -> Result<(), Failure> {
 
 async fn print(queue: &Queue, page: &DeadPage) -> Result<(), Failure> {
     let ids: Vec<_> =
-        page.dead.iter().filter(|of| of.reason != "unreadable").map(|of| of.id).collect();
+        page.dead.iter().filter(|of| of.reason != "damaged").map(|of| of.id).collect();
     let found = super::search::look_up(queue, &ids).await;
     let columns = [
         ("ID", Lean::Right),

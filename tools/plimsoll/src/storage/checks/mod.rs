@@ -24,7 +24,15 @@ use std::path::{Path, PathBuf};
 
 const LOST: &str = "records that the broker needs are lost: bring this log back from a backup";
 
-pub(crate) const ALL: broker::Checks = broker::Checks { findings, balances: balances::read };
+pub(crate) const ALL: broker::Checks =
+    broker::Checks { findings, balances: balances::read, queues };
+
+fn queues(data: &Path) -> BTreeMap<String, String> {
+    let catalogue =
+        read_catalogue(&data.join("logs")).ok().filter(|_| !broker::is_of_cluster(data));
+    let all = catalogue.iter().flat_map(Catalogue::iter);
+    all.map(|queue| (queue.id.to_string(), queue.name.as_str().to_owned())).collect()
+}
 
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
 fn findings(dir: &Path) -> Vec<Finding> {
@@ -130,16 +138,19 @@ fn replay(
 ) -> Result<(Replay, YoungReplay), Unused> {
     // Which queues there are and what time it is makes no record wrong.
     let mut replay = Replay::new(queues, Frame { boot: 0, now_ms: 0, wall_ms: 0 });
-    let (mut first, mut young) = (None, YoungReplay::default());
+    let (mut count, mut young) = (0, YoungReplay::default());
     take_all(dir, name, |record| {
-        first.get_or_insert(record.offset);
+        count += 1;
         let taken = Entry::decode(record.payload).and_then(|entry| {
             young.take(record.offset, &entry);
             replay.take(entry)
         });
         taken.map_err(|error| error.to_string())
     })?;
-    let is_cut = first.is_some_and(|first| first > Offset(0)) && !replay.restored();
+    // After lost records the broker goes on without a snapshot.
+    let is_all =
+        |view: view::View| view.head() > Offset(0) && view.head().plus(count) >= view.end();
+    let is_cut = !replay.restored() && view::look(&dir.join(name), true).is_ok_and(is_all);
     let cut = || {
         let detail = "the broker does not start: the log begins without a whole snapshot";
         damaged(dir.join(name), format!("{detail}; bring back the segments before it"))
@@ -166,7 +177,10 @@ fn take_all(
     let view = view::look(&file, true).map_err(|_| None)?;
     let head = view.head();
     let mut records = LogReader::in_view(view, head).map_err(|_| None)?;
-    let mut taken = |record: &Found<'_>| take(record).map_err(|why| (record.offset, why));
+    let mut taken = |record: &Found<'_>| match logs::is_lost(record.headers) {
+        true => Ok(()),
+        false => take(record).map_err(|why| (record.offset, why)),
+    };
     let (offset, detail) = loop {
         match records.next_with(&mut taken) {
             Ok(None) => return Ok(()),
@@ -174,7 +188,7 @@ fn take_all(
             Ok(Some(Err((offset, why)))) => {
                 break (offset, format!("the broker does not start with this record: {why}"));
             }
-            Err(ReadError::Gone { wanted, .. }) if wanted == head || !name.starts_with(EVENTS) => {
+            Err(ReadError::Gone { wanted, .. }) if !name.starts_with(EVENTS) => {
                 break (wanted, LOST.to_owned());
             }
             // As the broker does.

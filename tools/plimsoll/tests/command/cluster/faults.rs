@@ -86,20 +86,29 @@ fn a_node_that_has_lost_entries_elects_nobody_and_is_repaired() {
     assert_eq!(nodes.drain(3, "jobs"), sent);
 }
 
-/// Damages a message in all three copies, and waits until the cluster shows that. Gives the places.
-fn damage_all_copies(nodes: &Nodes) -> [(PathBuf, u64); 3] {
+/// Publishes 20 messages, and damages one in each copy while they are leased. Gives the messages when they are ready again.
+fn damage_copies(nodes: &Nodes, damaged: [usize; 3]) -> Vec<String> {
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let sent = texts(20);
+    publish(nodes, 1, &sent);
+    let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":32,"lease_ms":600000}"#).json();
+    let receipts =
+        Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|one| &one["receipt"]));
     let places = [1, 2, 3].map(|node| {
-        until("the messages are in their log", || find(&nodes.home(node), "message 7;"))
-    });
-    places.iter().for_each(|place| write_at(place, "massage"));
-    // Nobody reads the followers' files but their own check.
-    until("all three are shown", || {
-        let copies = nodes.view(2)["shards"][1]["copies"].as_array().unwrap().clone();
-        copies.iter().all(|of| {
-            of["catching_up"]["error"].as_str().is_some_and(|why| why.contains("damaged"))
+        until("the messages are in their log", || {
+            find(&nodes.home(node), &format!("message {};", damaged[node - 1]))
         })
     });
-    places
+    places.iter().for_each(|place| write_at(place, "MASSAGE"));
+    // Nobody reads these files but the scrub.
+    for node in [1, 2, 3] {
+        until("a repair", || {
+            nodes.ask(node, "GET /attention", "").text().contains("1 damaged record")
+        });
+    }
+    let nack = json!({ "receipts": receipts, "delay_ms": 0 }).to_string();
+    nodes.ask(1, "POST /queue/jobs/nack", &nack).has(200);
+    sent
 }
 
 /// Waits until the repaired queue has delivered these messages, and no others.
@@ -125,49 +134,26 @@ fn assert_all_come(nodes: &Nodes, mut sent: Vec<String>) {
 }
 
 #[test]
-fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
+fn three_damaged_copies_repair_each_other() {
     let nodes = Nodes::three();
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
-    let sent = texts(20);
-    publish(&nodes, 1, &sent);
-    let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":32,"lease_ms":600000}"#).json();
-    let receipts =
-        Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|of| &of["receipt"]));
-    let places = damage_all_copies(&nodes);
-    let nack = json!({ "receipts": receipts, "delay_ms": 0 }).to_string();
-    nodes.ask(1, "POST /queue/jobs/nack", &nack).has(200);
-    ask_once(
-        nodes.url(1),
-        "POST /queue/jobs/receive",
-        r#"{"max":32,"wait_ms":500,"lease_ms":1000}"#,
-    );
-    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
-    // One whole copy is enough.
-    write_at(&places[2], "message");
-    for node in [1, 2] {
-        until("a repair", || find(&nodes.home(node), "message 7;"));
+    let sent = damage_copies(&nodes, [6, 7, 8]);
+    for node in [1, 2, 3] {
+        assert!(find(&nodes.home(node), "MASSAGE").is_none());
     }
     assert_all_come(&nodes, sent);
 }
 
 #[test]
-fn a_new_owner_says_that_its_damaged_copy_cannot_be_read_and_delivers_after_the_repair() {
-    let mut nodes = Nodes::three();
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
-    let sent = texts(20);
-    publish(&nodes, 1, &sent);
-    let places = damage_all_copies(&nodes);
-    let (owner, other) = nodes.owner_and_other("jobs");
-    nodes.kill(owner);
-    let refusal = until("the new owner refuses", || {
-        let reply = ask_once(nodes.url(other), "POST /queue/jobs/receive", "{}");
-        (!testkit::is_failover(reply.text())).then_some(reply)
-    });
-    assert!(refusal.text().contains("cannot be read"), "{refusal:?}");
-    assert!(refusal.has(503).header("retry-after").is_some());
-    write_at(&places[other - 1], "message");
-    nodes.start(owner);
+fn a_message_that_is_damaged_in_all_copies_dies_and_its_queue_goes_on() {
+    let nodes = Nodes::three();
+    let mut sent = damage_copies(&nodes, [7, 7, 7]);
+    sent.retain(|text| !text.contains("message 7;"));
     assert_all_come(&nodes, sent);
+    let dead = nodes.ask(2, "GET /queue/jobs/dead", "").json();
+    assert_eq!(
+        (dead["dead"].as_array().unwrap().len(), &dead["dead"][0]["reason"]),
+        (1, &json!("damaged"))
+    );
 }
 
 /// The node has the file open, so it can still read it.

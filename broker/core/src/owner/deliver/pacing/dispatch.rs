@@ -344,7 +344,7 @@ impl Deliveries {
 }
 
 /// Comes before an event that takes these messages, so that it leaves those in front of them alone.
-fn allow_passing(
+pub(in crate::owner::deliver) fn allow_passing(
     shard: &mut Shard<impl Sink>,
     queue: QueueId,
     places: impl Iterator<Item = Place> + Clone,

@@ -11,6 +11,7 @@ mod read;
 mod sessions;
 mod view;
 
+pub(super) use dispatch::allow_passing;
 pub(crate) use hold::end_hold;
 pub(super) use read::Read;
 pub(crate) use sessions::keep_sets;

@@ -5,9 +5,13 @@ use crate::api::{NewMessage, QueueId, Seq};
 use crate::boot::Time;
 use crate::bounds;
 use crate::event::{Place, Stamp};
+use crate::message::has_lost_fields;
+use crate::owner::deliver::damaged::end_damaged;
 use crate::owner::deliver::read::{end_unreadable, may_read, note_read};
 use crate::owner::deliver::{Deliveries, Done, FollowUp, Sink};
-use crate::owner::shard::{Loaded, Mode, ReadDone, Shard, Sources, message_of, read_up_to, wanted};
+use crate::owner::shard::{
+    Damaged, Loaded, Mode, ReadDone, Shard, Sources, message_of, read_up_to, wanted,
+};
 use crate::schedule::{Found, Look, Unread};
 use crate::state::Phase;
 use crate::throttle::Rules;
@@ -35,6 +39,7 @@ pub(crate) struct Looked {
     look: Look,
     found: Found,
     messages: Vec<Loaded>,
+    damaged: Vec<Damaged>,
     error: Option<ReadError>,
 }
 
@@ -152,6 +157,7 @@ impl Deliveries {
         looks: Vec<Looked>,
         singles: Option<(Unread, ReadDone)>,
     ) {
+        looks.iter().for_each(|looked| end_damaged(shard, queue, &looked.damaged));
         let lost =
             singles.as_ref().map(|(_, read)| give_up_lost(shard, queue, read)).unwrap_or_default();
         let (now, mut error) = (shard.time.boot_us(), None);
@@ -166,8 +172,13 @@ impl Deliveries {
         if let Some((unread, read)) = singles {
             let found =
                 read.found.iter().map(|of| (of.place, Some(rules.label(&of.message.content))));
-            let known: BTreeMap<_, _> =
+            let mut known: BTreeMap<_, _> =
                 found.chain(lost.into_iter().map(|place| (place, None))).collect_tree();
+            known.extend(
+                read.damaged
+                    .iter()
+                    .map(|one| (one.item.id.place, Some(rules.label_record(&one.headers)))),
+            );
             let labels: Vec<_> =
                 unread.places.iter().map_while(|place| known.get(place).copied()).collect();
             scheduler.schedule.read(&state, &unread, &labels);
@@ -237,6 +248,7 @@ pub(super) fn start_read(
 
 /// Gives up messages that cannot be read for good, and names them. One that was moved meanwhile is read again.
 fn give_up_lost(shard: &mut Shard<impl Sink>, queue: QueueId, read: &ReadDone) -> Vec<Place> {
+    end_damaged(shard, queue, &read.damaged);
     let Some(mut state) = shard.state.queue_mut(queue).filter(|_| !read.lost.is_empty()) else {
         return Vec::new();
     };
@@ -259,9 +271,13 @@ fn give_up_lost(shard: &mut Shard<impl Sink>, queue: QueueId, read: &ReadDone) -
 /// Reads the labels of a part of a log. Blocks.
 fn look_through(sources: &Sources, rules: &Rules, look: Look, time: &Time) -> Looked {
     let (began, mut bytes, mut next) = (time.boot_us(), 0, look.from);
-    let (mut labels, mut messages) = (Vec::new(), Vec::new());
+    let (mut labels, mut messages, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
     let mut take = |offset, millis, NewRecord { headers, payload }: NewRecord<'_>| {
         labels.push((offset, rules.label_record(headers)));
+        // One whose keys are known dies in its turn. Any other must be known before a later message can pass it.
+        if has_lost_fields(headers) {
+            damaged.extend(Damaged::of(Place { band: look.band, offset }, headers, payload));
+        }
         if look.is_worth_keeping() && bytes < sources.ahead_bytes {
             let record =
                 Record { offset, millis, headers: headers.to_vec(), payload: payload.to_vec() };
@@ -277,5 +293,5 @@ fn look_through(sources: &Sources, rules: &Rules, look: Look, time: &Time) -> Lo
         Ok(())
     });
     let found = Found { labels, next, took: time.boot_us() - began };
-    Looked { look, found, messages, error: result.err() }
+    Looked { look, found, messages, damaged, error: result.err() }
 }

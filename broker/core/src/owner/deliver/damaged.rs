@@ -1,0 +1,25 @@
+//! A message without a good copy dies as soon as a read meets it.
+
+use super::Sink;
+use super::pacing::allow_passing;
+use crate::api::QueueId;
+use crate::event::{DeadReason, Event};
+use crate::owner::shard::{Damaged, Mode, Shard};
+
+/// For those that were never taken. One that has an entry dies when it is to be delivered again.
+pub(super) fn end_damaged(shard: &mut Shard<impl Sink>, queue: QueueId, damaged: &[Damaged]) {
+    if damaged.is_empty() || shard.mode != Mode::Running {
+        return;
+    }
+    let Some(state) = shard.state.queue(queue) else { return };
+    let items = damaged.iter().map(|one| one.item).filter(|item| !state.was_taken(item.id.place));
+    let items = Vec::from_iter(items);
+    for items in items.chunks(crate::bounds::event_messages()) {
+        allow_passing(shard, queue, items.iter().map(|item| item.id.place));
+        shard.count(queue, |totals| totals.dead += items.len() as u64);
+        let (at_ms, next_seq) = (shard.time.wall_ms(), shard.next_seq(queue));
+        let (reason, items) = (DeadReason::Unreadable, items.to_vec());
+        shard.event(Event::Removed { queue, at_ms, reason, keep: true, next_seq, items }, None);
+        shard.touch(queue);
+    }
+}
