@@ -20,6 +20,17 @@ impl State {
     }
 }
 
+impl super::Log {
+    /// Writes at once the checkpoint that an idle log gets by itself. Damage to its last batch can then no longer pass for a torn write.
+    /// Does nothing during a commit. Blocks on one sync.
+    ///
+    /// # Errors
+    /// The sync has failed, and the log has gone on in another file.
+    pub fn checkpoint(&self) -> Result<(), DiskError> {
+        self.shared.checkpoint()
+    }
+}
+
 impl Shared {
     /// Whether the log has had no append for `idle` and has something that a checkpoint would vouch for, or holds a file
     /// in reserve that others could use.

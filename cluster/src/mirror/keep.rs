@@ -3,8 +3,8 @@
 use super::files::Local;
 use super::logs::{Held, List, Name};
 use super::{Mirror, State};
-use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
+use plimsoll::{Level, Offset};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -96,6 +96,7 @@ impl Mirror {
                 }
             }
         }
+        self.checkpoint_if_resting(applied);
         let state = &mut *self.state();
         state.tried = applied;
         if again.values().all(|is_refused| *is_refused) {
@@ -112,6 +113,22 @@ impl Mirror {
             again.into_keys().for_each(|name| logs.touch(name));
         }
         result
+    }
+
+    /// A snapshot ends the protection by the Raft log. Without a checkpoint, damage to a log's last commit would then pass for a torn write.
+    fn checkpoint_if_resting(&self, applied: u64) {
+        let state = self.state();
+        let is_for_snapshot = state.written < applied && state.needed == applied;
+        let logs = Vec::from_iter(
+            state.locals.values().filter(|_| is_for_snapshot).map(|local| local.log.clone()),
+        );
+        drop(state);
+        for log in
+            logs.iter().take_while(|_| self.state().applied == applied && !self.is_at(Level::Soft))
+        {
+            // The log has healed itself, and all its records were durable before.
+            let _ = log.checkpoint();
+        }
     }
 
     /// The part of a round that makes room. The next round does it again, and reports what fails.

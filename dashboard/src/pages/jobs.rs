@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// The message's own page has the whole name.
 const NAME_SHOWN: usize = 80;
 /// A message that died for this reason would fail the look-up of all others.
-pub(super) const UNREADABLE: &str = "unreadable";
+pub(super) const UNREADABLE: &str = "damaged";
 
 /// What a search knows of these messages. A refresh reads no message, so it asks only for kept outcomes.
 pub(super) async fn look_up(view: &View, queue: &str, ids: &[&str]) -> Answer<Vec<FoundMessage>> {

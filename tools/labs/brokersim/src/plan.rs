@@ -61,7 +61,7 @@ impl Plan {
             Scene::Storm => 2,
             Scene::Outage => 6,
             Scene::OldLender | Scene::Retention => 100,
-            Scene::MissingMessage => 0,
+            Scene::MissingMessage | Scene::FlippedBits => 0,
             scene if ON_THE_SIDE.contains(&scene) || !scene.suits_cluster() => 0,
             _ => 20,
         });
@@ -102,6 +102,7 @@ impl Plan {
         let (mut scenes, features, faults) = draw(chance);
         let mut side = Rng::with_seed(chance.get_seed() ^ 0x0d);
         scenes.extend((side.u8(..20) == 0).then_some(Scene::MissingMessage));
+        scenes.extend((side.u8(..20) == 0).then_some(Scene::FlippedBits));
         if self.scenes.is_empty() {
             self.scenes = scenes;
             // After other faults, leaders still move for a while, and nodes are on probation.

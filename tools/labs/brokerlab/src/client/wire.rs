@@ -93,6 +93,7 @@ pub enum Died {
     /// It was delivered as often as its queue allows.
     Attempts,
     /// It cannot be read.
+    #[serde(rename = "damaged")]
     Unreadable,
     /// Its time to live was over.
     Expired,

@@ -1,7 +1,9 @@
 //! Files of one node are damaged, cut, emptied or removed. Nothing confirmed is lost, and the node repairs itself.
 
-use crate::clients::declare;
+use super::missing::restart_some;
+use super::storm::hold_full;
 use crate::clients::queues::{BACKLOG, Queues};
+use crate::clients::{declare, receipts, receive};
 use crate::cluster::{Cluster, client, items};
 use crate::node::Node;
 use crate::os::BALANCER;
@@ -9,7 +11,7 @@ use crate::wait::{self, done, until};
 use brokerlab::client::Publish;
 use fastrand::Rng;
 use plimsoll::fs::FileSystem;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Where logs are in a data directory: cluster/FORMAT.md and broker/FORMAT.md.
@@ -39,7 +41,8 @@ impl Harm {
         let cut =
             |len| files.open_write(file).and_then(|of| of.set_len(len).and_then(|()| of.sync()));
         match self {
-            Self::Flipped => files.flip(file, at as u64, 1),
+            // One bit can be corrected, and three cannot.
+            Self::Flipped => files.flip(file, at as u64, [1, 7][at % 2]),
             Self::Cut => cut(at as u64),
             Self::Emptied => cut(0),
             Self::Removed => files.remove_file(file).and(files.sync_dir(file.parent().unwrap())),
@@ -189,4 +192,64 @@ pub(super) async fn of_successors(cluster: &Cluster, chance: &mut Rng) {
     for (node, _) in places {
         written("a damaged file is repaired", 60, node, PAYLOAD.as_bytes()).await;
     }
+}
+
+/// A message is damaged on each node. It may die only if no node has a good copy, and all others are delivered.
+pub(super) async fn on_all_nodes(cluster: &Cluster, chance: &mut Rng) {
+    const QUEUE: &str = "flipped";
+    const COUNT: usize = 100;
+    let payload = |nth: usize| format!("<flipped {nth}>{:3000}", "");
+    declare(QUEUE, serde_json::json!({})).await;
+    let jobs = Vec::from_iter((0..COUNT).map(|nth| Publish {
+        payload: payload(nth).into(),
+        key: Some(nth.to_string()),
+        ..Publish::default()
+    }));
+    until("messages are published", 30, async || {
+        let lines = done(client(BALANCER).publish_many(QUEUE, &jobs).await)?;
+        lines.into_iter().try_for_each(|line| done(line).map(drop))
+    })
+    .await;
+    let holders = match cluster.single() {
+        Some(node) => {
+            // That empties its journal.
+            node.stop().await;
+            node.start();
+            cluster.healthy().await;
+            vec![node]
+        }
+        None => {
+            let shard = &cluster.healthy().await["shards"][super::service::shard_of(QUEUE).await];
+            items(&shard["copies"]).map(|copy| cluster.numbered(&copy["node"]).unwrap()).collect()
+        }
+    };
+    let (first, step) = (chance.usize(..COUNT - 10), chance.usize(..3));
+    let mut places = Vec::new();
+    for (nth, node) in holders.iter().enumerate() {
+        let text = payload(first + nth * step);
+        places.push(written("a replica writes its messages", 30, node, text.as_bytes()).await);
+    }
+    // Until their checkpoints, damage could pass for a torn write.
+    wait::millis(12_000).await;
+    for (node, (file, at)) in holders.iter().zip(places) {
+        Harm::Flipped.strike(node, &file, at + chance.usize(..3_000));
+    }
+    let may_die = (step == 0 || holders.len() == 1).then(|| payload(first));
+    let (mut lacking, is_full) = (BTreeSet::from_iter((0..COUNT).map(payload)), chance.bool());
+    restart_some(cluster, chance).await;
+    let work = until("each message is delivered or dead", 90, async || {
+        let mut client = client(BALANCER);
+        while let messages = receive(&mut client, QUEUE, 32, 2_000).await
+            && !messages.is_empty()
+        {
+            lacking.retain(|text| messages.iter().all(|message| message.payload != **text));
+            let _ = client.settle(QUEUE, "ack", &receipts(&messages)).await;
+        }
+        let page = done(client.get(&format!("/api/v1/queue/{QUEUE}/dead")).await)?;
+        let dead = items(&page["dead"]).filter(|dead| dead["reason"] == "damaged").count();
+        let is_done =
+            lacking.len() == dead && lacking.iter().all(|text| Some(text) == may_die.as_ref());
+        is_done.then_some(()).ok_or(format!("{} have not come; {page}", lacking.len()))
+    });
+    if is_full { hold_full(&holders, 0, work).await } else { work.await }
 }

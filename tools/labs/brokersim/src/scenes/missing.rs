@@ -43,7 +43,7 @@ async fn drain() -> bool {
     has_come
 }
 
-async fn restart_some(cluster: &Cluster, chance: &mut Rng) {
+pub(super) async fn restart_some(cluster: &Cluster, chance: &mut Rng) {
     for node in cluster.shuffled(chance).into_iter().take(chance.usize(..=3)) {
         leave(node, chance).await;
         node.start();

@@ -72,6 +72,8 @@ pub(crate) enum Scene {
     WaitingWorker,
     /// A queue passes a message by mistake, and the operator has it delivered again
     MissingMessage,
+    /// A message is damaged on each node, at times the same one, and at times on full disks
+    FlippedBits,
     /// A single broker restarts again and again
     Restarts,
     /// The disk of a single broker goes from level to level
@@ -95,8 +97,8 @@ impl Scene {
             Self::Levels | Self::Days => Some(5),
             Self::Idle | Self::WaitingWorker | Self::Outage | Self::DueTimes => Some(30),
             Self::FullDisks | Self::FollowUps | Self::Retention => Some(60),
-            // It is drawn on the side.
-            Self::MissingMessage => Some(0),
+            // They are drawn on the side.
+            Self::MissingMessage | Self::FlippedBits => Some(0),
             _ => None,
         }
     }
@@ -140,6 +142,7 @@ impl Scene {
             Self::ShortMemory => short_memory::play(cluster, chance).await,
             Self::WaitingWorker => waiting_worker::play(cluster, chance).await,
             Self::MissingMessage => missing::play(cluster, chance).await,
+            Self::FlippedBits => damage::on_all_nodes(cluster, chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
