@@ -147,7 +147,7 @@ impl JournalView {
             view.replay.skip_to(noted, false);
         }
         let detail = "entries of the journal are damaged or missing, and any log may have lost \
-                      records: bring its files back, or repair the whole data directory";
+                      records: bring its files back, or run the command `repair` on the whole data directory";
         view.damage = view.replay.finish().map(|number| Damage {
             file: dir,
             position: 0,

@@ -153,6 +153,11 @@ impl Journal {
         }
     }
 
+    /// Whether it has this record of a closed log.
+    pub(super) fn has(&self, name: &LogName, offset: Offset) -> bool {
+        matches!(self.members().logs.get(name), Some(Member::Closed(log)) if log.records.get(offset).is_some())
+    }
+
     /// Runs `delete`, which moves a closed log to the trash. If the log has entries, it gets the number there that makes them void.
     /// After a failure, `is_gone` says whether the log has left its place.
     pub(crate) fn deleting(

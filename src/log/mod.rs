@@ -172,11 +172,21 @@ pub struct LogOptions {
     pub refuse_cut: bool,
     /// If a full disk has no space for a new log's directory, delete reserved files to make some. For a log that takes acknowledgements.
     pub use_reserve: bool,
+    /// The records before this offset are known to have been durable. A damaged one among them is then reported, even if it is in the last
+    /// batch before a crash. It does not apply to a log that is open already.
+    pub known_end: Offset,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { create: true, small: false, data_dir: 0, refuse_cut: false, use_reserve: false }
+        Self {
+            create: true,
+            small: false,
+            data_dir: 0,
+            refuse_cut: false,
+            use_reserve: false,
+            known_end: Offset::ZERO,
+        }
     }
 }
 

@@ -11,13 +11,13 @@ use crate::error::{DiskError, OpenError, Stopped};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::journal::Tag;
 use crate::format::name::LogName;
-use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION, index};
+use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORDS_POSITION, index};
 use crate::fs::{FileSystem, Lock};
 use crate::permit::Gate;
 use crate::recovery::{
     self, Context, NotSynced, RecoverError, Recovered, RecoveryReport, SegmentInfo, Tail,
 };
-use crate::segment::{Files, SegmentSource};
+use crate::segment::{Files, SegmentSource, examine};
 use crate::types::{LogId, Offset, WriteClass};
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -73,6 +73,7 @@ impl Shared {
         let (mut state, report) = shared.recover(sync_names, |look| {
             shortened = cut_file(look).map(Box::new);
             shared.check_end(look);
+            shared.check_known_end(look, options.known_end);
         })?;
         shared.shortened = shortened;
         shared.durable_seen = state.durable.0.into();
@@ -162,6 +163,28 @@ impl Shared {
         if let Some(first) = first {
             look.note_damage_at_end(format!(
                 "the records end here, and the journal goes on at {first}"
+            ));
+        }
+    }
+
+    /// Without a record at the end, files are missing or old. The caller can tell that by itself.
+    fn check_known_end(&self, look: &mut recovery::Look, known: Offset) {
+        let end = look.end();
+        let is_lacking = end.next < known
+            && !self.journal.as_ref().is_some_and(|journal| journal.has(&self.name, end.next));
+        let Some((last, id)) = look.segments.last().zip(look.id).filter(|_| is_lacking) else {
+            return;
+        };
+        let (frame, place) = (
+            (Key::new(id, last.generation, last.base), last.generation),
+            (end.position, end.next.0 - last.base.0),
+        );
+        let found = self.fs.open_read(&last.path).and_then(|file| {
+            examine(|at, into| file.read_at(at, into), frame, place, last.capacity)
+        });
+        if matches!(found, Ok(Some(_))) {
+            look.note_damage_at_end(format!(
+                "the records end here, and were durable up to {known}"
             ));
         }
     }

@@ -5,7 +5,7 @@ use super::state::Segment;
 use crate::error::{Damage, DiskContext, ReadError};
 use crate::format::header::Header;
 use crate::format::{RECORDS_POSITION, SECTOR_LEN};
-use crate::segment::{FileId, RangeWalker, Segments, Sought};
+use crate::segment::{FileId, Found, RangeWalker, Segments, Sought};
 use crate::types::Offset;
 use std::sync::Arc;
 
@@ -26,6 +26,7 @@ impl Shared {
         self: &Arc<Self>,
         base: Offset,
         checked: &mut Option<Checked>,
+        mut show: impl FnMut(&Found<'_>),
     ) -> Result<(u64, bool), ReadError> {
         let range = self.range(Sought::Offset(base))?.filter(|range| range.segment.base == base);
         let Some(range) = range else { return Ok((0, false)) };
@@ -39,8 +40,10 @@ impl Shared {
         let from = checked.position;
         let mut walker = RangeWalker::open(self, range, (from, checked.next), checked.next)?;
         while checked.next < end && checked.position < from + STEP {
-            checked.position +=
-                walker.step(self, checked.next, |found| found.header.record_len())?;
+            checked.position += walker.step(self, checked.next, |found| {
+                show(found);
+                found.header.record_len()
+            })?;
             checked.next = checked.next.plus(1);
         }
         Ok((checked.position - from, checked.next < end))

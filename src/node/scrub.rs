@@ -3,6 +3,7 @@
 use super::Node;
 use crate::error::{Damage, ReadError};
 use crate::log::{Checked, DamageStats, Log};
+use crate::segment::Found;
 use crate::types::{LogName, Offset};
 use std::collections::VecDeque;
 use std::sync::{MutexGuard, PoisonError};
@@ -68,10 +69,18 @@ impl Scrub {
     /// Reads a little. Gives any damage that it has met, and how long to rest before the next step. It writes a damaged file header
     /// again by itself. If other damage is not [repaired](Log::repair) by the next step, this pass leaves the rest of that file out.
     pub fn step(&mut self) -> (Option<(Log, Damage)>, Duration) {
+        self.step_with(|_, _| {})
+    }
+
+    /// The same, and shows each good record that it reads. That way the substitutes of earlier repairs can be found.
+    pub fn step_with(
+        &mut self,
+        show: impl FnMut(&Log, &Found<'_>),
+    ) -> (Option<(Log, Damage)>, Duration) {
         if self.files.is_empty() {
             self.begin_pass();
         }
-        let (bytes, found) = self.read();
+        let (bytes, found) = self.read(show);
         let mut stats = self.stats();
         stats.scrubbed_bytes += bytes;
         stats.scrub_bytes_left = stats.scrub_bytes_left.saturating_sub(bytes);
@@ -107,10 +116,12 @@ impl Scrub {
         }
     }
 
-    fn read(&mut self) -> (u64, Option<(Log, Damage)>) {
+    fn read(&mut self, mut show: impl FnMut(&Log, &Found<'_>)) -> (u64, Option<(Log, Damage)>) {
         let Some((name, base)) = self.files.front() else { return (0, None) };
         let log = self.node.inner.open_log(name.as_str());
-        let read = log.as_ref().map(|log| log.shared().scrub(*base, &mut self.checked));
+        let read = log
+            .as_ref()
+            .map(|log| log.shared().scrub(*base, &mut self.checked, |found| show(log, found)));
         let bytes = match log.zip(read) {
             Some((_, Ok((bytes, true)))) => return (bytes, None),
             Some((_, Ok((bytes, false)))) => bytes,

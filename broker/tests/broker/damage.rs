@@ -130,7 +130,7 @@ async fn work(scene: &Scene) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_an_ordered_queue_its_key_waits_or_all_do_until_it_is_deleted() {
-    let settings = json!({ "ordering_key": [{ "header": "customer" }] });
+    let settings = json!({ "ordering_key": [{ "header": "customer" }], "max_dead": 1 });
     let scene = Scene::with(settings, |options| Journal::Never.set(&mut options.node)).await;
     scene.publish("a1 b1 a222 b2 a3 b3").await;
     scene.broker.stop().await;
@@ -139,6 +139,11 @@ async fn in_an_ordered_queue_its_key_waits_or_all_do_until_it_is_deleted() {
     {
         let mut scene = after(&scene, |fs| harm.strike_text(fs, "222")).await.unwrap();
         assert_eq!(work(&scene).await, before, "{harm:?}");
+        if harm == Harm::Bit {
+            scene.publish("c1").await;
+            scene.settle(Verb::Reject, &scene.take(1).await).await;
+            scene.pass(Duration::from_secs(2)).await;
+        }
         scene.crash().await;
         assert_eq!(
             (work(&scene).await, damaged(&scene).await),
@@ -183,6 +188,38 @@ async fn the_scrub_repairs_a_queue_that_nobody_reads_also_on_a_full_disk() {
             .contains("queue_damaged_messages{queue=\"jobs\"} 1")
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scrub_ends_a_delayed_message_long_before_its_turn_and_frees_its_unique_key() {
+    let scene = Scene::with(
+        json!({ "unique_key": [{ "header": "customer" }], "max_queue_depth": 9 }),
+        |options| {
+            Journal::Never.set(&mut options.node);
+            options.scrub_period = Duration::from_secs(1);
+        },
+    )
+    .await;
+    let later = |text| NewMessage { delay_ms: 3_600_000, ..of(text) };
+    scene.publish_all(vec![later("a1"), later("b222"), later("c3")]).await;
+    // The newest records are read from memory until the log is idle.
+    scene.clock.advance(Duration::from_secs(11));
+    Harm::Bit.strike_text(&scene.fs, "222");
+    until_long("it is dead", async || damaged(&scene).await == [2]).await;
+    scene.publish("b4").await;
+    scene.pass(Duration::from_secs(3_601)).await;
+    assert_eq!(work(&scene).await, "a1 b4 c3");
+    assert_eq!(scene.broker.balance(&scene.queue).await.unwrap().held, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bit_in_a_last_commit_that_is_known_to_be_durable_costs_one_message() {
+    let scene = Scene::with(json!({}), |options| Journal::Never.set(&mut options.node)).await;
+    scene.publish_all(["a1", "a222", "a3", "a4"].map(of).to_vec()).await;
+    scene.settle(Verb::Nack, &scene.take(3).await).await;
+    let crashed = after(&scene, |fs| Harm::Bit.strike_text(fs, "222")).await.unwrap();
+    crashed.pass(Duration::from_secs(60)).await;
+    assert_eq!((work(&crashed).await, damaged(&crashed).await), ("a1 a3 a4".to_owned(), vec![2]));
 }
 
 /// A broker that uses every kind of log, and the unfinished messages of its queues.

@@ -81,7 +81,8 @@ impl Scene {
 
     /// Another queue of the same broker.
     pub async fn beside(&self, queue: &str, mut settings: Value) -> Self {
-        (settings["max_queue_depth"], settings["lease_ms"]) = (json!(0), json!(43_200_000));
+        settings["lease_ms"] = json!(43_200_000);
+        settings.as_object_mut().unwrap().entry("max_queue_depth").or_insert(json!(0));
         settings.as_object_mut().unwrap().entry("retry_delay_ms").or_insert(json!(0));
         self.broker
             .declare(&name(queue), serde_json::from_value(settings).unwrap(), None)

@@ -65,8 +65,9 @@ impl Local {
     }
 }
 
-/// The name of the mirrored log, and the base.
-pub(super) fn parse(name: &str) -> (&str, u64) {
+/// Of the name of an engine log: the name of its mirrored log, and the base that is added to its offsets.
+#[must_use]
+pub fn parse(name: &str) -> (&str, u64) {
     let based = name.rsplit_once('_').and_then(|(name, base)| Some((name, base.parse().ok()?)));
     based.unwrap_or((name, 0))
 }

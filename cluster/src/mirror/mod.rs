@@ -18,6 +18,7 @@ mod salvage;
 #[cfg(test)]
 mod tests;
 
+pub use files::parse as parse_name;
 pub use lead::{Lead, Ticket};
 pub use log::{Log, Reader};
 #[doc(hidden)]
@@ -61,6 +62,8 @@ pub struct Layout {
     pub record_max: u64,
     /// Gives replacements for damaged records of which no copy is left. It gets the log's name, and its engine log. Blocks.
     pub replace: fn(&str, &plimsoll::Log, Vec<DamagedRecord>) -> Vec<Replacement>,
+    /// Whether a record with these headers is a substitute among those.
+    pub is_substitute: fn(&[u8]) -> bool,
 }
 
 /// What a copy does beside its group.

@@ -170,6 +170,7 @@ impl Mirror {
                 let is_other = reader.next_with(|found| {
                     (found.header.millis, found.headers, found.payload)
                         != (millis, ours.headers, ours.payload)
+                        && !(self.layout.is_substitute)(found.headers)
                 });
                 matches!(is_other, Ok(Some(true)))
             };

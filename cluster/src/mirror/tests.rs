@@ -14,6 +14,7 @@ const LAYOUT: Layout = Layout {
     is_small: |_| false,
     record_max: 1 << 20,
     replace: |_, _, _| Vec::new(),
+    is_substitute: |_| false,
 };
 
 /// An engine whose log `a` has ten records, and a flipped bit in record 3.

@@ -26,6 +26,7 @@ const LAYOUT: Layout = Layout {
     is_small: |name| name.ends_with('0'),
     record_max: 1 << 20,
     replace: |_, _, _| Vec::new(),
+    is_substitute: |_| false,
 };
 
 fn engine(dir: &Path) -> Node {

@@ -14,6 +14,7 @@ use crate::api::{Band, QueueId};
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
+use crate::event::Place;
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Reader, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
@@ -575,9 +576,22 @@ pub(super) async fn start(
     );
     let courier = cluster.clone().map(|of| of as _);
     let mirrors = cluster.as_ref().map(|cluster| cluster.mirrors.clone());
+    let queues = Arc::clone(&registry);
+    let report: logs::upkeep::Report = Arc::new(move |queue, band, offset, record| {
+        // The scrub's next pass tells a shard that is busy now.
+        if let Some(listed) = queues.by_id(queue) {
+            let _ = listed.owner.commands.try_send(crate::owner::Command::end_damaged(
+                queue,
+                Place { band, offset },
+                record,
+            ));
+        }
+    });
     let upkeep = nodes
         .iter()
-        .map(|node| logs::upkeep::start(node, options.scrub_period, mirrors.clone()))
+        .map(|node| {
+            logs::upkeep::start(node, options.scrub_period, mirrors.clone(), Arc::clone(&report))
+        })
         .collect();
     let meters = nodes.iter().map(|_| Default::default()).collect();
     Ok(Inner {

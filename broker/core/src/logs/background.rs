@@ -19,7 +19,7 @@ pub(crate) fn read_back(
     from: fn(&Log) -> Offset,
     mut take: impl FnMut(Record),
 ) -> Result<Option<Log>, Failed> {
-    let log = match open(node, name, true, false) {
+    let log = match open(node, name, (true, false), plimsoll::Offset::ZERO) {
         Err(NotWhole::Open(OpenError::Missing(_))) => return Ok(None),
         opened => opened?,
     };

@@ -43,7 +43,9 @@ impl Repairs {
             return Ok(());
         }
         let next = match copies::name_of(log.name().as_str()) {
-            Some(_) => "its copy cannot replace it: restore this log from a backup",
+            Some(_) => {
+                "its copy cannot replace it: restore this log from a backup, or replace this node of a cluster"
+            }
             None => "stop the broker, and run `plimsoll repair` on its data directory",
         };
         Err(Damage { detail: format!("{}; {next}", damage.detail).into(), ..damage })

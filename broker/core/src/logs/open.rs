@@ -2,7 +2,7 @@
 
 use super::damage::Repairs;
 use plimsoll::error::{OpenError, Stopped};
-use plimsoll::{Log, LogName, LogOptions, Node};
+use plimsoll::{Log, LogName, LogOptions, Node, Offset};
 use plimsoll_cluster::mirror::Lead;
 
 /// Why a log that must be whole cannot be used.
@@ -22,13 +22,18 @@ pub(crate) enum NotWhole {
 /// # Errors
 /// Of opening it, or that it shows less than it holds.
 pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, NotWhole> {
-    open(node, name, small, true)
+    open(node, name, (small, true), Offset::ZERO)
 }
 
-pub(super) fn open(node: &Node, name: &str, small: bool, create: bool) -> Result<Log, NotWhole> {
+pub(super) fn open(
+    node: &Node,
+    name: &str,
+    (small, create): (bool, bool),
+    known_end: Offset,
+) -> Result<Log, NotWhole> {
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
-    (options.small, options.create) = (small, create);
+    (options.small, options.create, options.known_end) = (small, create, known_end);
     let mut repairs = Repairs::default();
     loop {
         let log = node.open_log(&name, options.clone())?;
@@ -60,8 +65,18 @@ impl Store {
 
     /// As [`open_whole`].
     pub(crate) fn open(&self, name: &str, small: bool) -> Result<super::Log, NotWhole> {
+        self.open_known(name, small, Offset::ZERO)
+    }
+
+    /// The same for a log that is known to have reached `end`. Damage before that never passes for a torn write.
+    pub(crate) fn open_known(
+        &self,
+        name: &str,
+        small: bool,
+        end: Offset,
+    ) -> Result<super::Log, NotWhole> {
         match self {
-            Self::Local(node) => open_whole(node, name, small).map(super::Log::Local),
+            Self::Local(node) => open(node, name, (small, true), end).map(super::Log::Local),
             Self::Replicated(lead, gate) => {
                 let log = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
                 let opened = lead.open(&log).map_err(|why| NotWhole::Stopped { log, why })?;

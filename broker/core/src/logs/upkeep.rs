@@ -1,10 +1,13 @@
 //! Guards the logs of a node against damage, in the background: it scrubs them, repairs what that finds, and keeps the copies.
 
 use super::background::{Task, new_failure};
-use super::{copies, damage};
+use super::{copies, damage, parse_queue};
+use crate::api::{Band, QueueId};
+use crate::message::is_damaged;
 use crate::task::spawn_blocking;
-use plimsoll::{Node, Scrub};
-use plimsoll_cluster::mirror::Mirrors;
+use plimsoll::{NewRecord, Node, Offset, Scrub};
+use plimsoll_cluster::mirror::{Mirrors, parse_name};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -15,8 +18,16 @@ const PAUSE: Duration = Duration::from_secs(600);
 const CLUSTER_PAUSE: Duration = Duration::from_secs(5);
 const COPY_EVERY: Duration = Duration::from_secs(5);
 
+/// Is shown each damaged message that the scrub passes: its queue, lane, offset and record.
+pub(crate) type Report = Arc<dyn Fn(QueueId, Band, Offset, NewRecord<'_>) + Send + Sync>;
+
 /// Starts it. When the task is stopped, it brings the copies up to date once more.
-pub(crate) fn start(node: &Node, period: Duration, mirrors: Option<Mirrors>) -> Task {
+pub(crate) fn start(
+    node: &Node,
+    period: Duration,
+    mirrors: Option<Mirrors>,
+    report: Report,
+) -> Task {
     let node = node.clone();
     Task::start(move |mut stop| async move {
         let copying = async {
@@ -34,19 +45,31 @@ pub(crate) fn start(node: &Node, period: Duration, mirrors: Option<Mirrors>) -> 
         };
         tokio::select! { biased;
             () = copying => {}
-            () = scrub(node.clone(), period, mirrors) => {}
+            () = scrub(node.clone(), period, mirrors, report) => {}
         }
     })
 }
 
-async fn scrub(node: Node, period: Duration, mirrors: Option<Mirrors>) {
+async fn scrub(node: Node, period: Duration, mirrors: Option<Mirrors>, report: Report) {
     let pause = if mirrors.is_some() { CLUSTER_PAUSE } else { PAUSE };
     let (mut scrub, mut rest) = (Scrub::new(node.clone(), period, pause), FIRST_REST);
     loop {
         sleep(rest).await;
-        let (node, mirrors) = (node.clone(), mirrors.clone());
+        let (node, mirrors, report) = (node.clone(), mirrors.clone(), Arc::clone(&report));
         let step = move || {
-            let (found, rest) = scrub.step();
+            let (found, rest) = scrub.step_with(|log, found| {
+                if is_damaged(found.headers)
+                    && let (name, base) = parse_name(log.name().as_str())
+                    && let Some((queue, band)) = parse_queue(name)
+                {
+                    report(
+                        queue,
+                        band,
+                        found.offset.plus(base),
+                        NewRecord { headers: found.headers, payload: found.payload },
+                    );
+                }
+            });
             match found {
                 Some((log, found))
                     if mirrors.is_some_and(|mirrors| mirrors.repair(&log, &found)) => {}

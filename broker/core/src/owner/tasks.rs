@@ -4,17 +4,18 @@ use super::command::{
     Batch, Command, Credit, Cut, Expected, Leased, Pin, Records, ReplyTo, Report, Saved, Task,
 };
 use super::deliver::{self, FollowUp};
+use super::shard::Damaged;
 use super::{Owner, backup, observe, publish, reclaim};
 use crate::api::{
     ActiveThrottle, Balance, Consumer, Declaration, Explained, Hold, Ignored, Paused, QueueId,
     QueueThrottles, QueueView, Reconcile, Running, Seq, Settled, StoredMessage, Worker,
 };
 use crate::dedup::Publisher;
-use crate::event::BucketId;
+use crate::event::{BucketId, Place};
 use crate::name::ConsumerName;
 use crate::reserve::Class;
 use crate::throttle::Counts;
-use plimsoll::Offset;
+use plimsoll::{NewRecord, Offset};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -81,6 +82,18 @@ impl Command {
         task(Some(queue), answer, move |Owner { shard, publishes, .. }, answer| {
             drop(answer.send(publishes.close_if_empty(shard, queue, ignored, closing)));
         })
+    }
+
+    /// For a damaged message that the scrub has met. Nobody waits for it.
+    pub(crate) fn end_damaged(queue: QueueId, place: Place, record: NewRecord<'_>) -> Self {
+        let damaged = Damaged::of(place, record.headers, record.payload);
+        task(
+            Some(queue),
+            tokio::sync::oneshot::channel().0,
+            move |Owner { shard, deliveries, .. }, _: ReplyTo<()>| {
+                damaged.into_iter().for_each(|damaged| deliveries.end_early(shard, queue, damaged));
+            },
+        )
     }
 
     /// A nack with a hold.

@@ -49,10 +49,14 @@ impl Queue {
         (events.collect(), items.len() as u64)
     }
 
-    /// How many dead messages it has above `max_dead`.
+    /// How many dead messages it has above `max_dead`. Damaged ones stay until somebody has seen to them.
     pub(crate) fn surplus_dead(&self) -> u64 {
         let max = self.settings.max_dead;
-        if max == 0 { 0 } else { self.dead_count().saturating_sub(max) }
+        if max == 0 {
+            0
+        } else {
+            self.dead_count().saturating_sub(max.saturating_add(self.index.damaged.len() as u64))
+        }
     }
 
     /// The closed page with the earliest death.
@@ -69,8 +73,18 @@ impl Queue {
             return (Vec::new(), 0);
         }
         let until_ms = self.oldest_page().map_or(u64::MAX, |page| *page.died_ms.start());
-        let oldest =
-            self.index.died.iter().take(over).take_while(|(died_ms, _)| *died_ms <= until_ms);
+        let is_whole = |place: &Place| {
+            self.tracked
+                .get(place)
+                .is_some_and(|tracked| tracked.state != State::Dead(DeadReason::Unreadable))
+        };
+        let oldest = self
+            .index
+            .died
+            .iter()
+            .filter(|(_, place)| is_whole(place))
+            .take(over)
+            .take_while(|(died_ms, _)| *died_ms <= until_ms);
         let oldest = oldest.filter_map(|(_, place)| {
             let bytes = self.tracked.get(place)?.bytes;
             Some(DeliveredItem { id: self.last_delivery(*place)?, bytes })

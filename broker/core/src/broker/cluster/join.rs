@@ -155,6 +155,7 @@ pub(in crate::broker) fn layout(record_max: u64) -> Layout {
         },
         record_max,
         replace: logs::replace,
+        is_substitute: |headers| logs::is_lost(headers) || crate::message::is_damaged(headers),
     }
 }
 

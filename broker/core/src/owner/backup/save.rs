@@ -265,11 +265,8 @@ impl Logs {
                             Some(parts) => self.put_large(place, stored, &parts, out),
                             None => out.put(place, stored, record.payload),
                         },
-                        Err(BadMessage::Stub) => {}
-                        Err(BadMessage::Damaged) => out.note_lost(
-                            place,
-                            message::decode_head(record.headers).map_or(Seq(0), |head| head.seq),
-                        ),
+                        // The loss of a damaged one was reported when its record was repaired.
+                        Err(BadMessage::Stub | BadMessage::Damaged) => {}
                         // What salvage puts in the place of a record.
                         Err(_) if record.headers.is_empty() => out
                             .note(format_args!("{}, record {offset}: no copy has it", log.name())),

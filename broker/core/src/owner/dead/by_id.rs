@@ -141,7 +141,9 @@ pub(super) fn finish_seek(
                 Some(at) if !at.stayed(state) => {
                     seek(shard, publishes, deliveries, queue, seq, deed)
                 }
-                Some(_) => deed.refuse(&unread("its record is damaged or missing")),
+                Some(_) => deed.refuse(&unread(
+                    "its record is damaged or missing; `plimsoll queue cancel` deletes it",
+                )),
                 None => deed.refuse(&missing),
             };
         }

@@ -1,10 +1,11 @@
 //! A message without a good copy dies as soon as a read meets it.
 
-use super::Sink;
 use super::pacing::allow_passing;
+use super::{Deliveries, Sink};
 use crate::api::QueueId;
 use crate::event::{DeadReason, Event};
 use crate::owner::shard::{Damaged, Mode, Shard};
+use crate::state::Queue;
 
 /// For those that were never taken. One that has an entry dies when it is to be delivered again.
 pub(super) fn end_damaged(shard: &mut Shard<impl Sink>, queue: QueueId, damaged: &[Damaged]) {
@@ -21,5 +22,24 @@ pub(super) fn end_damaged(shard: &mut Shard<impl Sink>, queue: QueueId, damaged:
         let (reason, items) = (DeadReason::Unreadable, items.to_vec());
         shard.event(Event::Removed { queue, at_ms, reason, keep: true, next_seq, items }, None);
         shard.touch(queue);
+    }
+}
+
+impl Deliveries {
+    /// Before its turn has come. In an ordered queue it would then hold up earlier messages.
+    pub(crate) fn end_early(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        damaged: Damaged,
+    ) {
+        let is_due = |state: &Queue| {
+            state.settings().ordering_key.is_empty() && !state.was_taken(damaged.item.id.place)
+        };
+        if shard.state.queue(queue).is_some_and(is_due) {
+            let item = damaged.item;
+            end_damaged(shard, queue, &[damaged]);
+            self.forget_read(shard, queue, &[item]);
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::event::{DeadReason, DeliveredItem, DeliveryId, End, Event, Note, Plac
 use crate::owner::shard::{
     Loaded, Read, ReadDone, Shard, Wanted, ahead_messages, read_range, read_up_to, wanted,
 };
-use crate::state::Next;
+use crate::state::Phase;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::time::Duration;
@@ -101,8 +101,12 @@ impl Deliveries {
                 let state = shard.state.queue(queue);
                 let stayed = |one: &&Wanted| state.is_some_and(|state| one.stayed(state));
                 let lost = places.iter().filter(|one| lost.contains(one)).filter(stayed);
-                let dead: Vec<Seq> = lost.map(|one| one.seq).collect();
-                give_up_unreadable(shard, queue, &dead);
+                let dead = lost.filter_map(|one| match state?.phase(one.place) {
+                    Phase::Ready(ready) => Some(ready.id),
+                    _ => None,
+                });
+                let dead = dead.collect();
+                end_unreadable(shard, queue, dead);
             }
         }
         if let (Some((band, to)), Some(mut state)) = (skipped, shard.state.queue_mut(queue)) {
@@ -225,16 +229,6 @@ pub(super) fn note_read(shard: &mut Shard<impl Sink>, queue: QueueId, error: Opt
     if failed.is_some() || !runtime.lacks_a_log() {
         runtime.unreadable = failed;
     }
-}
-
-fn give_up_unreadable(shard: &mut Shard<impl Sink>, queue: QueueId, dead: &[Seq]) {
-    let Some(state) = shard.state.queue(queue) else { return };
-    let ready = state.plan(dead.len()).into_iter().filter_map(|next| match next {
-        Next::Again(ready) => Some(ready.id),
-        Next::Fresh { .. } => None,
-    });
-    let items: Vec<DeliveryId> = ready.filter(|id| dead.contains(&id.seq)).collect();
-    end_unreadable(shard, queue, items);
 }
 
 /// Messages are dead, named by the deliveries that could not be read.

@@ -209,8 +209,8 @@ impl HighWaterMarks {
     }
 
     /// Where a log of the shard's own ends at least.
-    pub(super) fn end_of(&self, log: &Log) -> Offset {
-        self.own.get(log.name().as_str()).map_or(Offset::ZERO, |noted| noted.to)
+    pub(super) fn end_of(&self, log: &str) -> Offset {
+        self.own.get(log).map_or(Offset::ZERO, |noted| noted.to)
     }
 
     pub(super) fn add(&mut self, queue: QueueId, band: Band, extent: Extent) {

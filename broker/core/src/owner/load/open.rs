@@ -70,9 +70,12 @@ impl Files {
         &self,
         queue: QueueId,
         band: Band,
+        known_end: plimsoll::Offset,
     ) -> Result<(Log, Arc<PartsLog>), LoadError> {
-        let (own, parts) =
-            (self.store.open(&logs::queue(queue, band), false)?, PartsLog::default());
+        let (own, parts) = (
+            self.store.open_known(&logs::queue(queue, band), false, known_end)?,
+            PartsLog::default(),
+        );
         for name in self.volumes(queue)? {
             if let Some((.., number)) = logs::parse_parts(&name).filter(|of| of.1 == band) {
                 parts.add(number, self.store.open(&name, false)?);
@@ -127,7 +130,7 @@ impl Loader {
         let unmoved = lane.map(|lane| lane.unmoved.clone()).unwrap_or_default();
         let events = shard.journal.log().clone();
         let work = shard.block(move || {
-            let log = LaneLog::new(band, files.open_band(queue, band)?, unmoved, events);
+            let log = LaneLog::new(band, files.open_band(queue, band, known)?, unmoved, events);
             let waiting = find_waiting(&log, band, cursor, &time, None)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();

@@ -112,7 +112,8 @@ pub(crate) fn load(
     let ids: HashSet<QueueId> = listed.iter().map(|(meta, _)| meta.id).collect();
     let store = &files.store.clone();
     let mut high_water = HighWaterMarks::read(layout.shard, files, |id| ids.contains(&id));
-    let events = store.open(&crate::logs::events(layout.shard), true)?;
+    let name = crate::logs::events(layout.shard);
+    let events = store.open_known(&name, true, high_water.end_of(&name))?;
     if let Some(why) = high_water.missing(&events) {
         // What was acknowledged since then would come back.
         return Err(LoadError::Said(format!("{why}: bring its files back")));
@@ -164,7 +165,7 @@ pub(crate) fn load(
     }
     // The first one stays, because the next start would take an empty log for a lost one.
     if let Some(from) = unfinished.filter(|from| *from > Offset::ZERO) {
-        drop_unfinished(&events, from.max(high_water.end_of(&events)))?;
+        drop_unfinished(&events, from.max(high_water.end_of(name)))?;
     }
     let mut unmoved = Unmoved { is_used: young.is_used, ..Unmoved::default() };
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
@@ -198,7 +199,8 @@ pub(crate) fn load(
         for band in there().filter(|_| !runtime.is_refused()).collect::<Vec<_>>() {
             let from = state.queue(id).map_or(Offset(0), |queue| queue.cursor(band));
             let taken_to = state.queue(id).map_or(Offset(0), |queue| queue.taken_to(band));
-            let own = high_water.files.open_band(id, band);
+            let noted = high_water.of(id, band).map_or(Offset::ZERO, |extent| extent.to);
+            let own = high_water.files.open_band(id, band, noted.max(taken_to));
             let young = SharedUnmoved::new(young.finish(
                 id,
                 band,

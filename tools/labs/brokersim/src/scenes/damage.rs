@@ -198,7 +198,9 @@ pub(super) async fn of_successors(cluster: &Cluster, chance: &mut Rng) {
 pub(super) async fn on_all_nodes(cluster: &Cluster, chance: &mut Rng) {
     const QUEUE: &str = "flipped";
     const COUNT: usize = 100;
-    let payload = |nth: usize| format!("<flipped {nth}>{:3000}", "");
+    // No snapshot covers the short ones.
+    let len = [100, 3_000][chance.usize(..2)];
+    let payload = |nth: usize| format!("<flipped {nth}>{:len$}", "");
     declare(QUEUE, serde_json::json!({})).await;
     let jobs = Vec::from_iter((0..COUNT).map(|nth| Publish {
         payload: payload(nth).into(),
@@ -232,10 +234,11 @@ pub(super) async fn on_all_nodes(cluster: &Cluster, chance: &mut Rng) {
     // Until their checkpoints, damage could pass for a torn write.
     wait::millis(12_000).await;
     for (node, (file, at)) in holders.iter().zip(places) {
-        Harm::Flipped.strike(node, &file, at + chance.usize(..3_000));
+        Harm::Flipped.strike(node, &file, at + chance.usize(..len));
     }
     let may_die = (step == 0 || holders.len() == 1).then(|| payload(first));
     let (mut lacking, is_full) = (BTreeSet::from_iter((0..COUNT).map(payload)), chance.bool());
+    wait::millis(chance.u64(..15_000)).await;
     restart_some(cluster, chance).await;
     let work = until("each message is delivered or dead", 90, async || {
         let mut client = client(BALANCER);

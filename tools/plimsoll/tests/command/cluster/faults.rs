@@ -145,8 +145,11 @@ fn three_damaged_copies_repair_each_other() {
 
 #[test]
 fn a_message_that_is_damaged_in_all_copies_dies_and_its_queue_goes_on() {
-    let nodes = Nodes::three();
+    let mut nodes = Nodes::three();
     let mut sent = damage_copies(&nodes, [7, 7, 7]);
+    // A start finds the message in its Raft log, and its substitute in the queue's.
+    [1, 2, 3].into_iter().for_each(|node| nodes.kill(node));
+    nodes.start_together(&[1, 2, 3]);
     sent.retain(|text| !text.contains("message 7;"));
     assert_all_come(&nodes, sent);
     let dead = nodes.ask(2, "GET /queue/jobs/dead", "").json();
