@@ -17,18 +17,22 @@ const HUGE: usize = 2 << 20;
 pub(crate) struct BufferPool {
     free: Mutex<Vec<MmapMut>>,
     keep: usize,
-    /// Bytes of all buffers, those in use included.
-    bytes: AtomicU64,
+    /// Beyond so many bytes in all, logs stage little ahead of their commits.
+    most: u64,
+    /// Bytes of all buffers, those in use included. The gauge of memory reads it.
+    bytes: Arc<AtomicU64>,
 }
 
 impl BufferPool {
-    pub(crate) fn new(keep: usize) -> Self {
-        Self { free: Mutex::default(), keep, bytes: AtomicU64::new(0) }
+    pub(crate) fn new(keep: usize, most: u64, bytes: Arc<AtomicU64>) -> Self {
+        Self { free: Mutex::default(), keep, most, bytes }
     }
 
-    /// Bytes of all buffers, in use or kept.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    /// Whether a log that has `staged` bytes must commit them before it stages `more`. A log never waits for another, whose disk may hang.
+    pub(crate) fn must_wait(&self, staged: u64, more: u64) -> bool {
+        staged > 0
+            && staged + more > LEN_MIN as u64
+            && self.bytes.load(Ordering::Relaxed) > self.most
     }
 
     fn take(&self, len: usize) -> Option<MmapMut> {

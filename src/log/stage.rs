@@ -371,7 +371,8 @@ impl Shared {
     ) -> Need {
         // No record starts further than the window past the durable end, or recovery would not find what a crash
         // leaves of it.
-        if state.unsynced() + batch.before_last > WINDOW {
+        let staged = state.unsynced();
+        if staged + batch.before_last > WINDOW || self.buffers.must_wait(staged, batch.total) {
             return Need::Room;
         }
         if state.has_skipped_files() && !planted::is(Fault::SkippedFilesStay) {

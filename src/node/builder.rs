@@ -32,6 +32,7 @@ pub struct NodeBuilder {
     fs: Arc<dyn FileSystem>,
     clock: Arc<dyn Clock>,
     memory: Option<Arc<dyn MemorySource>>,
+    heap: fn() -> u64,
     budget: SpareBudget,
     threads: bool,
     keeps_reserve: bool,
@@ -49,6 +50,7 @@ impl NodeBuilder {
             fs: Arc::new(OsFileSystem),
             clock: Arc::new(SystemClock),
             memory: None,
+            heap: || 0,
             budget: SpareBudget::default(),
             threads: true,
             keeps_reserve: false,
@@ -92,6 +94,14 @@ impl NodeBuilder {
     #[must_use]
     pub fn memory(mut self, memory: Arc<dyn MemorySource>) -> Self {
         self.memory = Some(memory);
+        self
+    }
+
+    /// Sets where the bytes of the program's heap are read, as a counting allocator has them. Their growth then counts towards the level
+    /// of memory at once, and not only after the next sample. Each append calls it.
+    #[must_use]
+    pub fn heap(mut self, bytes: fn() -> u64) -> Self {
+        self.heap = bytes;
         self
     }
 
@@ -143,7 +153,8 @@ impl NodeBuilder {
     pub fn open(self) -> Result<Node, OpenError> {
         #[cfg(feature = "sim")]
         let (last_generation, pressure) = (self.last_generation, self.pressure);
-        let Self { dirs, options, fs, clock, memory, budget, threads, keeps_reserve, .. } = self;
+        let Self { dirs, options, fs, clock, memory, heap, budget, threads, keeps_reserve, .. } =
+            self;
         options.check()?;
         let files = Arc::new(Files::new(Resolved::over(fs, &dirs)?, options.open_files));
         let fs: Arc<dyn FileSystem> = Arc::new(ClosingCached(Arc::clone(&files)));
@@ -151,7 +162,9 @@ impl NodeBuilder {
             true => Arc::new(SystemMemory::new(Path::new("/"), Arc::new(OsFileSystem))),
             false => Arc::new(NoMemory),
         });
-        let memory = MemoryMonitor::new(memory, Arc::clone(&clock), &options.limits);
+        let mut memory = MemoryMonitor::new(memory, Arc::clone(&clock), &options.limits);
+        memory.heap = heap;
+        let buffer_bytes = Arc::clone(memory.buffers());
         let mut first_refusal = [0; 8];
         // Only how hints are spread hangs on it.
         let _ = fs.random(&mut first_refusal);
@@ -177,22 +190,22 @@ impl NodeBuilder {
         }
         let pool = Arc::new(pool);
         watch.set_pool(&pool);
-        watch.sample_memory(0);
+        watch.sample_memory();
         for dir in &dirs {
             let main_file = dir.source.sizes().of(SizeClass::Main);
             let disk = watch.watch(&dir.path, main_file).disk("look at", &dir.path)?;
             disk.monitor.add_dir(&dir.path);
         }
+        let limit =
+            Some(watch.pressure().memory.limit).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         // A cache must not be what keeps the level of memory up.
-        let cache_max = match watch.pressure().memory.limit {
-            0 => usize::MAX,
-            limit => usize::try_from(limit / 32).unwrap_or(usize::MAX),
-        };
+        let cache_max = usize::try_from(limit / 32).unwrap_or(usize::MAX);
+        let buffers = BufferPool::new(options.buffers_kept.min(cache_max), limit / 8, buffer_bytes);
         let inner = Arc::new(Inner {
             dirs,
             files,
             pool,
-            buffers: Arc::new(BufferPool::new(options.buffers_kept.min(cache_max))),
+            buffers: Arc::new(buffers),
             indexes: Arc::new(Indexes::new(INDEXES)),
             counts: Arc::default(),
             damage_stats: Arc::default(),

@@ -462,6 +462,12 @@ impl Node {
         }
     }
 
+    /// A function that gives the memory in use as [`Node::pressure`] does. It takes no lock, and does not keep the node open.
+    pub fn memory_used(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
+        let memory = Arc::clone(&self.inner.watch.memory);
+        move || memory.used_now()
+    }
+
     /// What the node has repaired and scrubbed. Reads memory only.
     #[must_use]
     pub fn damage_stats(&self) -> DamageStats {
@@ -522,7 +528,7 @@ impl Node {
         self.inner.hub.timer.wake_due();
         match self.inner.hub.try_next() {
             Some(job) => job.run(),
-            None if self.inner.watch.sample_what_is_due(self.inner.buffers.bytes()) => {}
+            None if self.inner.watch.sample_what_is_due() => {}
             None if self.inner.pool.step() != Step::Idle => {}
             None => {
                 self.inner.take_turn();

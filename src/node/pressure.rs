@@ -84,7 +84,7 @@ pub(super) struct Watch {
     clock: Arc<dyn Clock>,
     limits: Mutex<Limits>,
     disks: RwLock<Vec<Arc<Disk>>>,
-    memory: Arc<MemoryMonitor>,
+    pub(super) memory: Arc<MemoryMonitor>,
     memory_told: AtomicU8,
     /// Held while limits are changed, so that all gauges have the same.
     changing: Mutex<()>,
@@ -290,19 +290,15 @@ impl Watch {
     }
 
     #[inline(never)]
-    pub(super) fn sample_memory(&self, buffers: u64) {
+    pub(super) fn sample_memory(&self) {
         done(&self.memory_sampled, self.clock.elapsed());
-        self.memory.set_buffers(buffers);
+
         self.memory.sample();
         self.look();
     }
 
-    pub(super) fn set_buffers(&self, buffers: u64) {
-        self.memory.set_buffers(buffers);
-    }
-
     /// Takes the samples that are due, for a node without threads. Says whether there was one.
-    pub(super) fn sample_what_is_due(&self, buffers: u64) -> bool {
+    pub(super) fn sample_what_is_due(&self) -> bool {
         let now = self.clock.elapsed();
         let mut any = false;
         for disk in self.disks() {
@@ -314,7 +310,7 @@ impl Watch {
             }
         }
         if is_due(&self.memory_sampled, now) {
-            self.sample_memory(buffers);
+            self.sample_memory();
             any = true;
         }
         any

@@ -107,7 +107,7 @@ impl Threads {
                     trim_at =
                         now + (20 * this.clock.elapsed().saturating_sub(now)).min(3 * SAMPLE_EVERY);
                 }
-                this.watch.sample_memory(this.buffers.bytes());
+                this.watch.sample_memory();
                 this.hub.wait_to_close(SAMPLE_EVERY);
             }
         };

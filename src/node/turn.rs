@@ -71,7 +71,7 @@ impl Inner {
             }
         }
         // A sample that does not come grows old by itself.
-        self.watch.set_buffers(self.buffers.bytes());
+
         self.watch.look();
         *self.turned_at.lock().unwrap_or_else(PoisonError::into_inner) = self.clock.elapsed();
     }

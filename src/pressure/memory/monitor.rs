@@ -17,15 +17,16 @@ const OF_PHYSICAL: Fraction = Fraction::percent(60);
 
 /// The pressure of memory.
 ///
-/// Only [`MemoryMonitor::sample`] reads files; it holds no lock meanwhile. [`MemoryMonitor::gauge`] and
-/// [`MemoryMonitor::set_buffers`] take none at all.
+/// Only [`MemoryMonitor::sample`] reads files; it holds no lock meanwhile. [`MemoryMonitor::gauge`] takes none at all.
 #[derive(Debug)]
 pub struct MemoryMonitor {
     source: Arc<dyn MemorySource>,
     clock: Arc<dyn Clock>,
     gauge: GaugeCell,
     /// Buffers now, and at the last sample: what they grew by since is in no sample.
-    buffers: AtomicU64,
+    buffers: Arc<AtomicU64>,
+    /// The same for the heap, if the program counts it.
+    pub(crate) heap: fn() -> u64,
     sampled: Sampled,
     state: Mutex<State>,
 }
@@ -33,7 +34,8 @@ pub struct MemoryMonitor {
 /// The last sample, for whoever holds no lock. A reader may see two of them mixed, for one answer.
 #[derive(Debug)]
 struct Sampled {
-    buffers: AtomicU64,
+    /// Buffers and heap.
+    counted: AtomicU64,
     used: AtomicU64,
     soft: AtomicU64,
     hard: AtomicU64,
@@ -127,10 +129,10 @@ impl MemoryMonitor {
             since: Since::new(clock.unix_millis()),
         };
         let far = || AtomicU64::new(u64::MAX);
-        let (buffers, used) = (AtomicU64::new(0), AtomicU64::new(0));
-        let sampled = Sampled { buffers, used, soft: far(), hard: far() };
-        let (gauge, buffers) = (GaugeCell::default(), AtomicU64::new(0));
-        Self { source, clock, gauge, buffers, sampled, state: Mutex::new(state) }
+        let (counted, used) = (AtomicU64::new(0), AtomicU64::new(0));
+        let sampled = Sampled { counted, used, soft: far(), hard: far() };
+        let (gauge, buffers) = (GaugeCell::default(), Arc::default());
+        Self { source, clock, gauge, buffers, heap: || 0, sampled, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -147,8 +149,12 @@ impl MemoryMonitor {
         gauge.max(Gauge { level, permille })
     }
 
-    fn used_now(&self) -> u64 {
-        let grown = self.buffers.load(Relaxed).saturating_sub(self.sampled.buffers.load(Relaxed));
+    fn counted(&self) -> u64 {
+        self.buffers.load(Relaxed).saturating_add((self.heap)())
+    }
+
+    pub(crate) fn used_now(&self) -> u64 {
+        let grown = self.counted().saturating_sub(self.sampled.counted.load(Relaxed));
         self.sampled.used.load(Relaxed).saturating_add(grown)
     }
 
@@ -167,7 +173,7 @@ impl MemoryMonitor {
 
     /// Looks at memory, and gives the level that follows. Blocks for as long as the kernel takes.
     pub fn sample(&self) -> Level {
-        let (begun, buffers) = (self.clock.elapsed(), self.buffers.load(Relaxed));
+        let (begun, counted) = (self.clock.elapsed(), self.counted());
         let answer = self.source.read();
         let mut state = self.state();
         let answer = answer.and_then(|sample| match &sample.warning {
@@ -199,7 +205,7 @@ impl MemoryMonitor {
                 state.failed = None;
                 state.lines = Lines::of(&state.limits, bound.limit);
                 state.held = state.held.next(bound.used, &state.lines, begun, state.limits.hold);
-                self.sampled.buffers.store(buffers, Relaxed);
+                self.sampled.counted.store(counted, Relaxed);
                 self.sampled.used.store(bound.used, Relaxed);
                 self.sampled.soft.store(state.lines.soft, Relaxed);
                 self.sampled.hard.store(state.lines.hard, Relaxed);
@@ -214,9 +220,9 @@ impl MemoryMonitor {
         self.publish(&mut state).level
     }
 
-    /// Tells how many bytes the node's buffers hold now. What they grew by since the last sample counts as used.
-    pub fn set_buffers(&self, bytes: u64) {
-        self.buffers.store(bytes, Relaxed);
+    /// Where the node counts the bytes of its buffers. What they grew by since the last sample counts as used at once.
+    pub(crate) const fn buffers(&self) -> &Arc<AtomicU64> {
+        &self.buffers
     }
 
     /// The level now, at [`Clock::elapsed`] `now`. Takes no lock: a few loads, for each append.

@@ -424,13 +424,13 @@ fn a_level_of_memory_begins_at_once_and_ends_after_five_seconds() {
 #[test]
 fn buffers_that_grow_between_samples_count_at_once() {
     let bench = bench();
-    bench.monitor.set_buffers(100);
+    bench.monitor.buffers().store(100, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(bench.sample(Some(700)), Level::Ok);
-    bench.monitor.set_buffers(199);
+    bench.monitor.buffers().store(199, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(bench.gauge().level, Level::Ok);
-    bench.monitor.set_buffers(250);
+    bench.monitor.buffers().store(250, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(bench.gauge(), Gauge { level: Level::Soft, permille: 500 });
-    bench.monitor.set_buffers(300);
+    bench.monitor.buffers().store(300, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(bench.gauge().level, Level::Hard);
     let reading = bench.monitor.reading(bench.clock.elapsed());
     assert_eq!(
@@ -439,7 +439,7 @@ fn buffers_that_grow_between_samples_count_at_once() {
     );
     // Seen in the next sample, and counted once.
     assert_eq!(bench.sample(Some(790)), Level::Ok);
-    bench.monitor.set_buffers(0);
+    bench.monitor.buffers().store(0, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(
         bench.monitor.reading(bench.clock.elapsed()).used,
         790,

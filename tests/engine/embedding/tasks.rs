@@ -2,6 +2,7 @@ use super::*;
 use plimsoll::error::{PublishError, ReadError, Stopped};
 use plimsoll::pressure::{MemorySample, MemorySource};
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const ONE: &[NewRecord<'_>] = &[NewRecord::new(b"x")];
@@ -100,4 +101,46 @@ fn a_publish_is_written_only_if_it_is_dropped_after_staging_and_renews_its_permi
     drop(late);
     while node.step() {}
     assert_eq!(log.durable(), Offset(1));
+}
+
+/// Stages records on so many logs under a limit of 32 MiB while no commit ends, until each log takes no more. Gives their bytes.
+fn staged_in_a_stall(logs: usize, class: WriteClass) -> usize {
+    let mut options = options();
+    (options.segment_size, options.limits.memory.limit) = (4 << 20, Some(Size(32 << 20)));
+    let builder = on(&SimFileSystem::new(1)).options(options).memory(Arc::new(Used(0)));
+    let node = builder.clock(Arc::new(ManualClock::new(DAY))).without_threads().open().unwrap();
+    let (payload, mut tickets) = (vec![7; 300_000], Vec::new());
+    let mut logs = Vec::from_iter((0..logs).map(|nth| open(&node, &nth.to_string())));
+    logs.iter().for_each(|log| _ = put(log, 1, &payload.repeat(2)));
+    while !logs.is_empty() {
+        logs.retain(|log| {
+            let staged = poll(pin!(log.stage_async(class, &[NewRecord::new(&payload)])));
+            staged.and_then(Result::ok).map(|ticket| tickets.push(ticket)).is_some()
+        });
+    }
+    tickets.len() * payload.len()
+}
+
+#[test]
+fn what_all_logs_stage_together_stays_below_the_memory_limit() {
+    let cases =
+        [(1, WriteClass::Publish), (40, WriteClass::Acknowledge), (150, WriteClass::Publish)];
+    let staged @ [alone, acks, publishes] =
+        cases.map(|(logs, class)| staged_in_a_stall(logs, class));
+    assert!(
+        alone > 2_000_000 && (40 * 300_000..16 << 20).contains(&acks) && publishes < 29 << 20,
+        "{staged:?}"
+    );
+}
+
+#[test]
+fn growth_of_the_heap_counts_before_the_next_sample() {
+    static HEAP: AtomicU64 = AtomicU64::new(1 << 30);
+    let builder = on(&SimFileSystem::new(1)).memory(Arc::new(Used(50))).heap(|| HEAP.load(Relaxed));
+    let node = builder.without_threads().open().unwrap();
+    let (log, used) = (open(&node, "a"), node.memory_used());
+    assert_eq!(used(), 300 << 30);
+    HEAP.fetch_add(250 << 30, Relaxed);
+    assert_eq!(used(), 550 << 30);
+    assert!(matches!(log.publish(WriteClass::Publish, ONE), Err(PublishError::Limited(_))));
 }
