@@ -8,7 +8,7 @@ use crate::exception::{
 };
 use crate::handshake::{self, Accepted};
 use crate::input::{Input, Io, SMALL_BODY};
-use crate::link::{Link, PATIENCE, Shared, WAITING_MAX};
+use crate::link::{Arriving, Link, PATIENCE, Shared, WAITING_MAX};
 use crate::output::Output;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::workers::Membership;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_MAX;
 use plimsoll_broker_core::service::{BudgetPart, Error, ErrorKind, Hold, Purpose, Upload};
-use plimsoll_broker_core::share::{Taken, Use};
+use plimsoll_broker_core::share::Use;
 use plimsoll_broker_core::tls::Certificate;
 use std::collections::BTreeMap;
 use std::io;
@@ -103,8 +103,8 @@ struct Connection {
     channels: Channels,
     tasks: JoinSet<()>,
     incomplete: usize,
-    /// The memory for the first of the incomplete messages. The others cannot wait, because the first may be what they would wait for.
-    arriving: Option<Taken>,
+    /// The memory of the incomplete messages, by channel.
+    arriving: BTreeMap<u16, Arriving>,
     /// The large bodies that are arriving, by channel.
     uploads: BTreeMap<u16, Upload>,
     /// A whole publish is read, and has not reached its channel.
@@ -172,7 +172,7 @@ pub(crate) async fn serve(
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),
         incomplete: 0,
-        arriving: None,
+        arriving: BTreeMap::new(),
         uploads: BTreeMap::new(),
         holds_publish: false,
         resumed: None,
@@ -296,6 +296,7 @@ impl Connection {
     fn release(&mut self) {
         self.channels.clear();
         self.uploads.clear();
+        self.arriving.clear();
         self.link.delete_owned();
     }
 
@@ -396,7 +397,7 @@ impl Connection {
                 let len = size.all + upload.as_ref().map_or(0, |_| size.body);
                 self.holds_publish = true;
                 let mut held = self.hold(len, upload.is_none()).await;
-                self.arriving.take_if(|_| self.incomplete == 0);
+                self.arriving.remove(&channel);
                 if let Some(upload) = upload {
                     held._hold = upload.memory.into();
                 }
@@ -441,9 +442,19 @@ impl Connection {
         } else {
             body + len
         };
-        if all > SMALL_BODY && self.incomplete == 0 && !self.link.is_worker() {
+        if self.incomplete + all > SMALL_BODY && (self.incomplete > 0 || !self.link.is_worker()) {
             self.holds_publish = true;
-            self.arriving = Box::pin(self.link.admit_body(all as u64)).await;
+            let memory = match self.incomplete {
+                0 => Box::pin(self.link.admit_body(all as u64)).await,
+                _ => {
+                    Box::pin(self.link.admit_interleaved(
+                        all as u64,
+                        self.arriving.values().find_map(Arriving::turn),
+                    ))
+                    .await
+                }
+            };
+            self.arriving.insert(channel, memory);
             self.holds_publish = false;
         }
         self.incomplete += all;

@@ -101,14 +101,16 @@ impl Threads {
             let mut trim_at = Duration::ZERO;
             while !this.hub.is_closing() {
                 let (memory, now) = (this.watch.pressure().memory, this.clock.elapsed());
-                if memory.used > memory.soft / 2 && now >= trim_at {
+                let is_high = memory.used > memory.soft / 2;
+                if is_high && now >= trim_at {
                     crate::fs::trim_allocator();
                     // A large heap takes long, and other threads wait for it.
-                    trim_at =
-                        now + (20 * this.clock.elapsed().saturating_sub(now)).min(3 * SAMPLE_EVERY);
+                    let took = this.clock.elapsed().saturating_sub(now);
+                    trim_at = now + (20 * took).clamp(SAMPLE_EVERY / 4, 3 * SAMPLE_EVERY);
                 }
                 this.watch.sample_memory();
-                this.hub.wait_to_close(SAMPLE_EVERY);
+                // A heap that does not grow still takes memory when it uses trimmed pages again.
+                this.hub.wait_to_close(if is_high { SAMPLE_EVERY / 20 } else { SAMPLE_EVERY });
             }
         };
         threads.spawn(inner, "plimsoll-memory".to_owned(), body)?;

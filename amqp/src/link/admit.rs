@@ -16,6 +16,21 @@ use tokio::time::{sleep, timeout};
 /// How long a message waits for memory while others of its connection are incomplete. They may be what it waits for.
 const INTERLEAVED_WAIT: Duration = Duration::from_secs(10);
 
+type Turn = Arc<tokio::sync::OwnedSemaphorePermit>;
+
+/// What a message holds until its body is complete.
+#[derive(Debug)]
+pub(crate) struct Arriving {
+    _memory: Option<Taken>,
+    turn: Option<Turn>,
+}
+
+impl Arriving {
+    pub(crate) fn turn(&self) -> Option<Turn> {
+        self.turn.clone()
+    }
+}
+
 impl Link {
     /// Waits for memory for a publish.
     pub(crate) async fn take(self: &Arc<Self>, pool: &Arc<Pool>, bytes: u64) -> Taken {
@@ -29,11 +44,36 @@ impl Link {
     }
 
     /// Waits until a body may be read. A worker needs no memory for that, because its acks may come behind the body.
-    pub(crate) async fn admit_body(self: &Arc<Self>, bytes: u64) -> Option<Taken> {
-        tokio::select! {
+    pub(crate) async fn admit_body(self: &Arc<Self>, bytes: u64) -> Arriving {
+        let memory = tokio::select! {
             biased;
             memory = self.take(&self.shared.arriving, bytes) => Some(memory),
             _ = self.take_as_worker(0) => None,
+        };
+        Arriving { _memory: memory, turn: None }
+    }
+
+    /// The same for a body that begins before another is complete. Connections that waited with incomplete bodies would wait for each
+    /// other. So one at a time may go on without memory; `turn` is its right to that. Workers do not wait for publishers' turns.
+    pub(crate) async fn admit_interleaved(
+        self: &Arc<Self>,
+        bytes: u64,
+        turn: Option<Turn>,
+    ) -> Arriving {
+        let turn = async {
+            match turn {
+                Some(turn) => Some(turn),
+                None => Arc::clone(&self.shared.turns[usize::from(self.is_worker())])
+                    .acquire_owned()
+                    .await
+                    .ok()
+                    .map(Arc::new),
+            }
+        };
+        tokio::select! {
+            biased;
+            memory = self.take(&self.shared.arriving, bytes) => Arriving { _memory: Some(memory), turn: None },
+            turn = turn => Arriving { _memory: None, turn },
         }
     }
 

@@ -3,6 +3,8 @@
 mod admit;
 mod worker;
 
+pub(crate) use admit::Arriving;
+
 use crate::closes::{self, Refusals};
 use crate::dead_letters::DeadLetters;
 use crate::election::{Elections, Holders};
@@ -57,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) copies: Arc<Pool>,
     /// The bytes of workers' publishes and copies that have found no other memory.
     pub(crate) follow_ups: Arc<Pool>,
+    /// See [`Link::admit_interleaved`]: one for publishers, and one for workers.
+    turns: [Arc<Semaphore>; 2],
 }
 
 impl Shared {
@@ -75,6 +79,7 @@ impl Shared {
             workers: Default::default(),
             refusals: Default::default(),
             listens,
+            turns: [(); 2].map(|()| Arc::new(Semaphore::new(1))),
             is_draining: Default::default(),
             // A tenant's share holds the largest message.
             transactions: pool((bytes / 2).max(48 << 20), Oversize::Admitted),

@@ -38,6 +38,10 @@ class Limited:
             broker = Broker(*in_new_group(program), flags=[*flags, "--amqp", f"127.0.0.1:{self.amqp_port}"])
             self.nodes = [stack.enter_context(closing(broker))]
 
+    @property
+    def http_port(self) -> int:
+        return int(self.nodes[0].url.rpartition(":")[2])
+
     def require_tokens(self) -> None:
         token = self.nodes[0].create_token(rights=["admin"])["token"]
         for node in self.nodes:

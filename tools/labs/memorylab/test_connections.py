@@ -49,7 +49,7 @@ class Connections(unittest.TestCase):
             self.client.publish("jobs", [{"payload": "x" * BODY}] * 30)
 
     def test_the_account_is_not_below_the_heap(self):
-        """The broker measures only once a second. Until then it admits connections by what it has charged for them."""
+        """An embedded broker measures only once a second. Until then it admits connections by what it has charged for them."""
 
         def heap_beyond_charges():
             metrics = self.limited.metrics()

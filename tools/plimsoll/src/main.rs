@@ -6,6 +6,7 @@
 
 mod args;
 mod balance;
+mod heap;
 mod manual;
 mod remote;
 mod serve;

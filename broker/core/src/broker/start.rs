@@ -85,6 +85,7 @@ async fn open_all(
             let mut builder = Node::builder(dir)
                 .options(options.node.clone())
                 .spare_budget(spares)
+                .heap(options.heap)
                 .keep_reserve();
             if let Some(fs) = &options.fs {
                 builder = builder.file_system(Arc::clone(fs));
@@ -431,7 +432,7 @@ pub(super) async fn start(
     step!("start_shards");
     let format = keeper.catalogue.format().clone();
     let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
-    let memory = Arc::new(crate::share::MemoryAccount::new(first.pressure().memory.limit));
+    let memory = Arc::new(crate::share::MemoryAccount::of(first));
     let registry = Arc::new(Registry::new(Arc::clone(&memory)));
     super::catalogue::Store::note_tenants(&keeper.catalogue, &registry.tenancy, &time);
     if !options.prefix_bytes.is_empty() {

@@ -286,6 +286,7 @@ impl Entry {
         let token = named.token;
         let fields = &handlers::query(route, parts.uri.query().unwrap_or_default())?;
         let call = Call {
+            turn: None,
             front,
             peer,
             link,

@@ -96,8 +96,10 @@ impl Balance {
             || may_take_the_rest && self.used + more <= ceiling(self.limit)
     }
 
+    /// Like other bodies, they take at most half of what the other uses leave. A little keeps workers going.
     pub(super) const fn has_too_many_unread(&self, unread: u64) -> bool {
-        unread > self.limit / 16 && self.free() < self.limit / 16
+        let least = self.limit / if self.free() == 0 { 128 } else { 16 };
+        unread > least && self.free() < unread
     }
 
     pub(super) const fn admits_connection(&self, connections: u64, is_http: bool) -> bool {
@@ -134,6 +136,15 @@ mod tests {
         assert!(using(260).has_too_many_connections(200 * MIB));
         assert!(!using(254).has_too_many_connections(200 * MIB));
         assert!(!using(290).has_too_many_connections(18 * MIB), "they may always have a 16th");
+    }
+
+    #[test]
+    fn deliveries_pause_while_unread_ones_hold_more_than_is_free() {
+        let pauses = |unread, other| {
+            with(StateBytes::default(), (unread + other) * MIB).has_too_many_unread(unread * MIB)
+        };
+        assert!(!pauses(120, 10) && pauses(125, 10));
+        assert!(!pauses(18, 230) && pauses(3, 260) && !pauses(2, 280));
     }
 
     /// Queues fail one after another. Gives what each has taken.

@@ -1,16 +1,20 @@
 //! The node's one account of memory. Whatever grows with use is charged to it, and asks it before it grows.
 //!
-//! Charges are estimates. Once a second the account takes the measured use too, so memory that nobody has charged still counts.
+//! Charges are estimates, which reserve memory before it is used. The measured use counts wherever it is higher.
 
 mod balance;
 
 pub(crate) use balance::{Balance, StateBytes};
 
+use super::pool::ASK_EVERY;
 use plimsoll::pressure::MemoryReading;
-use plimsoll::{Level, LimitReason, Limited, WriteClass};
+use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 /// What memory is charged for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,13 +69,27 @@ const NAMES: [&str; Use::Deliveries as usize + 1] = [
 
 /// Shares are taken of at least this much, also if the limit is not known.
 const LIMIT_MIN: u64 = 32 << 20;
+/// The tree of a shorter body counts as a part of its connection.
+const SMALL_JSON: usize = 2 << 10;
 /// Sums of shares of this cannot overflow.
 const UNLIMITED: u64 = 1 << 56;
+
+/// Gives the last measurement, and the heap's growth since then.
+struct Measured(Box<dyn Fn() -> u64 + Send + Sync>);
+
+impl std::fmt::Debug for Measured {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0().fmt(out)
+    }
+}
 
 /// See the top of the file.
 #[derive(Debug)]
 pub struct MemoryAccount {
     limit: u64,
+    measured: Measured,
+    /// The turn of the one request that is parsed and served while no memory is free.
+    parsing: Arc<Semaphore>,
     charged: [AtomicU64; NAMES.len()],
     /// The sum of `charged`.
     total: AtomicU64,
@@ -105,6 +123,8 @@ impl MemoryAccount {
         let limit = if limit == 0 { UNLIMITED } else { limit.clamp(LIMIT_MIN, UNLIMITED) };
         Self {
             limit,
+            measured: Measured(Box::new(|| 0)),
+            parsing: Arc::new(Semaphore::new(1)),
             charged: Default::default(),
             total: 0.into(),
             uncharged: 0.into(),
@@ -112,6 +132,26 @@ impl MemoryAccount {
             hard: (limit / 10 * 9).into(),
             reported: u64::MAX.into(),
         }
+    }
+
+    pub(crate) fn of(node: &Node) -> Self {
+        match node.pressure().memory.limit {
+            0 => Self::default(),
+            limit => Self { measured: Measured(Box::new(node.memory_used())), ..Self::new(limit) },
+        }
+    }
+
+    /// Waits until a body of JSON may be parsed. Its tree can take a hundred times its length. While that much is not free, requests
+    /// take turns, so keep the result until the request ends.
+    pub async fn admit_json(&self, len: usize) -> Option<OwnedSemaphorePermit> {
+        let fits = || len <= SMALL_JSON || 100 * len as u64 <= self.balance().free();
+        let mut turn = pin!(Arc::clone(&self.parsing).acquire_owned());
+        while !fits() {
+            if let Ok(turn) = timeout(ASK_EVERY, &mut turn).await {
+                return turn.ok();
+            }
+        }
+        None
     }
 
     pub(crate) const fn limit(&self) -> u64 {
@@ -197,6 +237,7 @@ impl MemoryAccount {
         let (entries, queues) = (self.charged(Use::RemoteEntries), self.charged(Use::RemoteQueues));
         let used = self.total.load(Relaxed).saturating_add(self.uncharged.load(Relaxed));
         let lasting = used.saturating_sub(self.bodies());
+        let used = used.max(self.measured.0().saturating_add(entries + queues));
         if lasting > self.peak.load(Relaxed) {
             self.peak.store(lasting, Relaxed);
         }
@@ -290,6 +331,25 @@ pub(crate) fn short_of_memory(detail: String) -> Limited {
 mod tests {
     use super::*;
     use crate::share::Oversize;
+
+    #[test]
+    fn growth_that_nobody_has_charged_counts_at_once_and_wide_json_then_takes_turns() {
+        use futures_util::FutureExt;
+        static USED: AtomicU64 = AtomicU64::new(0);
+        let account = MemoryAccount {
+            measured: Measured(Box::new(|| USED.load(Relaxed))),
+            ..MemoryAccount::new(128 << 20)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let _entered = runtime.enter();
+        let admit = |len| account.admit_json(len).now_or_never();
+        assert!(matches!(admit(200_000), Some(None)));
+        USED.store(100 << 20, Relaxed);
+        let turn = admit(200_000).flatten();
+        assert!(turn.is_some() && admit(200_000).is_none() && admit(1_000).is_some());
+        drop(turn);
+        assert!(admit(200_000).is_some());
+    }
 
     #[test]
     fn a_large_body_gets_the_memory_of_freed_state_only_after_a_measurement() {

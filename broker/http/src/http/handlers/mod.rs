@@ -69,6 +69,8 @@ pub(super) struct Call<'a> {
     pub(super) schedule: Option<&'a str>,
     /// As `X-Request-Id` has it.
     pub(super) id: &'a str,
+    /// Its turn, if its body was parsed while no memory was free.
+    pub(super) turn: Option<tokio::sync::OwnedSemaphorePermit>,
 }
 
 /// The fields of a query that a route knows, each once.
@@ -169,7 +171,9 @@ impl Call<'_> {
     /// The body, all of it. Its memory is given back at once: JSON is small.
     async fn bytes(&mut self) -> Result<Bytes, Problem> {
         self.check_body()?;
-        Ok(self.read(Takes::Json).await?.0)
+        let (bytes, _hold) = self.read(Takes::Json).await?;
+        self.turn = self.front.service.memory_account().admit_json(bytes.len()).await;
+        Ok(bytes)
     }
 
     /// Every body is read here, so that a slow one cannot carry a request past the end of its token.
