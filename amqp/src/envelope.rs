@@ -9,8 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use plimsoll_broker_core::api::{
-    Band, ENVELOPE_HEADER, HEADERS_MAX, LARGE_ENVELOPE_MAX, NewMessage, TTL_MAX_MS,
+    Band, ENVELOPE_HEADER, HEADERS_MAX, Headers, LARGE_ENVELOPE_MAX, NewMessage, TTL_MAX_MS,
 };
+use std::borrow::Cow;
 
 /// A time to live of 0 is for a consumer that waits already. The message has to last until it is stored and handed over.
 const TTL_OF_ZERO_MS: u64 = 100;
@@ -35,11 +36,10 @@ pub(crate) fn has_zero_ttl(message: &NewMessage) -> bool {
 impl Envelope {
     /// The envelope of a stored message. One from another protocol looks as if it was published to `queue` directly.
     pub(crate) fn of(message: &NewMessage, queue: &str) -> Self {
-        let stored = message.headers.iter().find(|(name, _)| name == ENVELOPE_HEADER);
-        stored.and_then(|(_, text)| Self::decode(text)).unwrap_or_else(|| {
+        message.headers.get(ENVELOPE_HEADER).and_then(Self::decode).unwrap_or_else(|| {
             let mut properties = Properties::default();
             let headers = message.headers.iter().filter(|(name, _)| name.len() <= 255);
-            let headers = headers.map(|(name, text)| (name.clone().into(), Value::text(text)));
+            let headers = headers.map(|(name, text)| (name.to_owned().into(), Value::text(text)));
             properties.headers = Some(Table(headers.collect()));
             for (property, text) in [
                 (Property::ContentType, &message.content_type),
@@ -107,7 +107,7 @@ impl Envelope {
     pub(crate) fn message(
         &self,
         payload: Bytes,
-        headers: Vec<(String, String)>,
+        headers: Headers,
     ) -> Result<NewMessage, Exception> {
         let Self { exchange, key, properties } = self;
         let expiration = properties.get(Property::Expiration).map(|text| {
@@ -126,8 +126,10 @@ impl Envelope {
         };
         let mut room = HEADERS_MAX.saturating_sub(ENVELOPE_HEADER.len() + message.headers_size());
         for (name, value) in properties.headers.iter().flat_map(|table| &table.0) {
-            let text =
-                value.as_text().map(str::to_owned).or_else(|| Some(value.as_number()?.to_string()));
+            let text = value
+                .as_text()
+                .map(Cow::from)
+                .or_else(|| Some(value.as_number()?.to_string().into()));
             let name = std::str::from_utf8(name)
                 .ok()
                 .filter(|name| !name.is_empty() && !name.starts_with(ENVELOPE_HEADER));
@@ -135,7 +137,7 @@ impl Envelope {
                 && let Some(left) = room.checked_sub(name.len() + text.len())
             {
                 room = left;
-                message.headers.push((name.to_owned(), text));
+                message.headers.push(name, &text);
             }
         }
         let mut bytes = Vec::with_capacity(512);
@@ -149,7 +151,7 @@ impl Envelope {
             );
             return Err(PRECONDITION.because(why));
         }
-        message.headers.push((ENVELOPE_HEADER.to_owned(), STANDARD.encode(bytes)));
+        message.headers.push(ENVELOPE_HEADER, &STANDARD.encode(bytes));
         Ok(message)
     }
 

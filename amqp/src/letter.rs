@@ -52,9 +52,9 @@ pub(crate) fn letter(
     let short = |name: &QueueName| {
         name.as_str().strip_prefix(&flags.prefix).unwrap_or(name.as_str()).to_owned()
     };
-    let find = |name| original.headers.iter().find(|(of, _)| of == name);
+    let find = |name| original.headers.get(name);
     // Only beside an envelope has the service noted the publisher's prefix.
-    let header = |name| find(ENVELOPE_HEADER).and(find(name)).map_or("", |(_, text)| text);
+    let header = |name| find(ENVELOPE_HEADER).and(find(name)).unwrap_or_default();
     let (exchange, key) =
         Asked(flags).dead_letters().ok_or("the queue has no dead-letter exchange")?;
     let (mut envelope, own) =
@@ -96,7 +96,7 @@ pub(crate) fn letter(
     // A queue in memory must not keep the memory that a large message was read into.
     let is_kept = targets.iter().any(|of| queues.memory(&of.queue).is_some());
     let payload = if is_kept { original.payload.to_vec().into() } else { original.payload };
-    let message = envelope.message(payload, headers).map_err(|why| why.text)?;
+    let message = envelope.message(payload, headers.into()).map_err(|why| why.text)?;
     let payer = tenant.clone().or_else(|| Asked(flags).letter_payer().map(Arc::from));
     let message = NewMessage { tenant, ..message };
     Ok(Letter { message, targets, is_forbidden, payer })

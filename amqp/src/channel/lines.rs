@@ -25,7 +25,7 @@ const UNDER_WAY_MAX: u64 = 8 << 20;
 /// About the memory that a copy takes on its way to the disk.
 pub(super) fn copy_size(message: &NewMessage) -> u64 {
     // All copies share a large payload, and write it a part at a time.
-    2 * message.size().min(PAYLOAD_CEILING as u64) + 128 * message.headers.len() as u64 + 1_024
+    2 * message.size().min(PAYLOAD_CEILING as u64) + message.headers.packed_len() as u64 + 1_024
 }
 
 struct Queued {

@@ -175,7 +175,7 @@ impl Channel {
                 .because(format_args!("exchange {:?} is internal", envelope.exchange)));
         }
         let headers = hidden_headers(&mut envelope, &targets, &link.caller.grant().prefix);
-        let message = envelope.message(body.clone(), headers)?;
+        let message = envelope.message(body.clone(), headers.into())?;
         for Target { queue, .. } in &targets {
             link.caller.check(Operation::Publish, Some(queue))?;
             if link.queues.node.is_some() {

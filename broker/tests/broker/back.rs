@@ -62,7 +62,7 @@ async fn dead_letters_go_back_to_the_queue_that_they_died_in() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = start(dir.path()).await;
     let whole = NewMessage {
-        headers: vec![("to".to_owned(), "ada".to_owned())],
+        headers: vec![("to".to_owned(), "ada".to_owned())].into(),
         content_type: Some("text/plain".to_owned()),
         correlation_id: Some("c".to_owned()),
         key: Some("k".to_owned()),

@@ -75,7 +75,7 @@ async fn case_f1_q4_parallel_publishers_never_pass_a_strict_limit_and_nothing_co
                 let headers = vec![("header".to_owned(), "text".to_owned())];
                 // Every second one comes twice at the same time, under one key: it takes one place.
                 let key = (turn % 2 == 0).then(|| payload.clone());
-                let one = NewMessage { headers, key, ..message(&payload) };
+                let one = NewMessage { headers: headers.into(), key, ..message(&payload) };
                 let (first, second) = if one.key.is_some() {
                     let twice = tokio::join!(
                         broker.publish(&jobs, vec![one.clone()]),

@@ -30,7 +30,12 @@ fn files(scene: &Scene) -> Vec<PathBuf> {
 async fn its_key_size_delay_and_envelope_outlast_a_crash() {
     let mut scene = scene(json!({})).await;
     let headers = vec![(ENVELOPE_HEADER.into(), "e".repeat(170_000)), ("a".into(), "b".into())];
-    let sent = NewMessage { key: Some("k".into()), delay_ms: 9_000, headers, ..large(1_200_000) };
+    let sent = NewMessage {
+        key: Some("k".into()),
+        delay_ms: 9_000,
+        headers: headers.into(),
+        ..large(1_200_000)
+    };
     scene.publish_all(vec![sent.clone()]).await;
     scene.crash().await;
     let other = NewMessage { payload: sent.payload.slice(..1_100_000), ..sent.clone() };

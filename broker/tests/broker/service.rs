@@ -267,7 +267,7 @@ async fn a_message_and_its_charge_are_the_same_through_every_node() {
     for (nth, node) in nodes.iter().enumerate() {
         let sent = NewMessage {
             payload: vec![0xff, 0, b'"'].into(),
-            headers: vec![("a".to_owned(), "\u{e4}\n".to_owned()); 2],
+            headers: vec![("a".to_owned(), "\u{e4}\n".to_owned()); 2].into(),
             content_type: Some("x/y".to_owned()),
             correlation_id: Some("c".to_owned()),
             key: Some(nth.to_string()),

@@ -380,7 +380,7 @@ async fn each_tenant_has_its_own_keys() {
     let from = |tenant: &str, text: &str| {
         let mut message =
             NewMessage { tenant: Some(tenant.into()), key: Some(text.into()), ..of(text) };
-        message.headers.push(("plimsoll-tenant".into(), "acme".into()));
+        message.headers.push("plimsoll-tenant", "acme");
         message
     };
     for (settings, repeat, at_once) in [

@@ -69,7 +69,7 @@ pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_
 pub(super) async fn group(view: &View, name: &str, message: &MessageOut<'_>) -> Markup {
     let mut headers = message.headers.0.iter();
     let Some((header, counts)) =
-        headers.find(|(header, _)| header == COUNTS || header == ENDED_COUNTS)
+        headers.find(|(header, _)| *header == COUNTS || *header == ENDED_COUNTS)
     else {
         return html! {};
     };

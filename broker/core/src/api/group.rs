@@ -82,7 +82,7 @@ struct Written {
 }
 
 fn header<'a>(message: &'a NewMessage, name: &str) -> Option<&'a str> {
-    message.headers.iter().find(|of| of.0 == name).map(|of| of.1.as_str())
+    message.headers.get(name)
 }
 
 fn hash(bytes: &[u8]) -> Name {
@@ -100,7 +100,11 @@ pub(crate) fn of_member(name: &str, value: &str) -> Option<Seq> {
     (name == MEMBER || name == PAST_MEMBER).then(|| value.split_once(':')?.0.parse().ok())?
 }
 
-pub(crate) fn is_role((name, _): &(String, String)) -> bool {
+pub(crate) fn has_role(message: &NewMessage) -> bool {
+    message.headers.iter().any(|(name, _)| is_role(name))
+}
+
+pub(crate) fn is_role(name: &str) -> bool {
     name == FOLLOWER || name == MEMBER || name == RETURNED
 }
 
@@ -115,7 +119,7 @@ fn pair<A: FromStr, B: FromStr>(text: &str) -> Option<(A, B)> {
 
 /// Only a redrive may say that a message has returned.
 pub(crate) fn drop_claimed_return(message: &mut NewMessage) {
-    message.headers.retain(|(name, _)| name != RETURNED);
+    message.headers.remove(|name| name == RETURNED);
 }
 
 /// Gives a message that a redrive has moved to `queue` those of its roles back that its groups there still need.
@@ -127,14 +131,14 @@ pub(crate) fn rejoin(
 ) {
     let origin = header(copy, RETURNED).and_then(pair::<u64, Seq>);
     let member = header(copy, PAST_MEMBER).and_then(pair);
-    copy.headers.retain(|header| !is_role(header) && header.0 != PAST_MEMBER);
+    copy.headers.remove(|name| is_role(name) || name == PAST_MEMBER);
     let Some((_, id)) = origin.filter(|(died_in, _)| *died_in == queue.0) else { return };
     if let Some((group, index)) = member.filter(|member| misses_member(*member)) {
         add_once(copy, MEMBER, format!("{group}:{index}"));
     }
     if let Some(size) = size_if_away(id) {
         // These two are no longer than the headers that they replace.
-        copy.headers.retain(|(name, _)| name != COUNTS);
+        copy.headers.remove(|name| name == COUNTS);
         add_once(copy, FOLLOWER, format!(r#"{{"name":"returned","size":{size}}}"#));
         add_once(copy, RETURNED, format!("{}:{id}", queue.0));
         copy.delay_ms = DEADLINE_MS;
@@ -143,15 +147,15 @@ pub(crate) fn rejoin(
 
 /// Gives a message that was read again the headers of groups that its delivery has.
 pub(crate) fn copy_headers(from: &NewMessage, to: &mut NewMessage) {
-    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS;
-    to.headers.retain(|of| !is_own(of));
-    to.headers.extend(from.headers.iter().filter(|of| is_own(of)).cloned());
+    let is_own = |name: &str| is_role(name) || name == COUNTS;
+    to.headers.remove(is_own);
+    to.headers.extend(from.headers.iter().filter(|(name, _)| is_own(name)));
 }
 
 fn add_once(copy: &mut NewMessage, name: &str, value: String) {
     if header(copy, name).is_none() && copy.headers_size() + name.len() + value.len() <= HEADERS_MAX
     {
-        copy.headers.push((name.to_owned(), value));
+        copy.headers.push(name, &value);
     }
 }
 
@@ -171,15 +175,14 @@ pub(crate) fn prepare_move(
 ) {
     let copy = &mut message.content;
     let had_role = header(copy, PAST_MEMBER).or(header(copy, FINAL_COUNTS)).is_some();
-    copy.headers
-        .retain(|(name, _)| name != RETURNED && (name != PAST_MEMBER || redriven.is_some()));
+    copy.headers.remove(|name| name == RETURNED || (name == PAST_MEMBER && redriven.is_none()));
     if let Some(member) = header(copy, MEMBER).filter(|_| copy.dead_letter.is_some()) {
         let member = member.to_owned();
         add_once(copy, PAST_MEMBER, member);
     }
-    let kept = copy.headers.extract_if(.., |of| of.0 == COUNTS || of.0 == FINAL_COUNTS).last();
-    if let Some(counts) = counts.or_else(|| unknown_counts(copy)).or(kept.map(|of| of.1)) {
-        copy.headers.retain(|of| !is_role(of));
+    let kept = copy.headers.remove(|name| name == COUNTS || name == FINAL_COUNTS);
+    if let Some(counts) = counts.or_else(|| unknown_counts(copy)).or(kept) {
+        copy.headers.remove(is_role);
         add_once(copy, if copy.dead_letter.is_some() { FINAL_COUNTS } else { COUNTS }, counts);
     }
     if let Some(letter) = redriven.filter(|_| had_role) {

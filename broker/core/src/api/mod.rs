@@ -12,6 +12,7 @@ mod dead;
 mod fault;
 mod feature;
 pub(crate) mod group;
+mod headers;
 mod jobs;
 mod label;
 pub(crate) mod merge_patch;
@@ -43,6 +44,7 @@ pub use dead::{DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Lett
 pub use fault::{Fault, FaultKind, Full};
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
+pub use headers::{Headers, HeadersIter};
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
     Workers,
@@ -193,7 +195,7 @@ pub struct NewMessage {
     pub payload: Bytes,
     /// The publisher's own names and values, in its order.
     #[serde(skip_serializing_if = "is_default")]
-    pub headers: Vec<(String, String)>,
+    pub headers: Headers,
     /// Of the payload; given back as it came.
     #[serde(skip_serializing_if = "is_default")]
     pub content_type: Option<String>,

@@ -106,9 +106,9 @@ impl ScheduledMessage {
         if [SCHEDULE_HEADER, DUE_HEADER].iter().any(|own| self.headers.contains_key(*own)) {
             return Err(invalid("the broker sets plimsoll-schedule and plimsoll-due-ms"));
         }
-        let mut headers = Vec::from_iter(self.headers.clone());
-        headers.push((SCHEDULE_HEADER.to_owned(), name.to_string()));
-        headers.extend(due_ms.map(|due_ms| (DUE_HEADER.to_owned(), due_ms.to_string())));
+        let mut headers = super::Headers::from_iter(&self.headers);
+        headers.push(SCHEDULE_HEADER, name.as_str());
+        headers.extend(due_ms.map(|due_ms| (DUE_HEADER, due_ms.to_string())));
         let priority = self.priority.map_or(Some(Band::DEFAULT), Band::new);
         Ok(NewMessage {
             payload: payload.into(),

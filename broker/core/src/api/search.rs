@@ -59,14 +59,14 @@ impl FoundState {
 /// The headers that name a job: that of Plimsoll's clients, and else Celery's.
 pub(crate) const JOB_HEADERS: [&str; 2] = ["job", "task"];
 
-pub(crate) fn job_header(headers: &[(String, String)]) -> Option<&(String, String)> {
-    JOB_HEADERS.iter().find_map(|wanted| headers.iter().find(|(name, _)| name == wanted))
+pub(crate) fn job_header(headers: &super::Headers) -> Option<(&str, &str)> {
+    JOB_HEADERS.into_iter().find_map(|name| Some((name, headers.get(name)?)))
 }
 
 /// The name of the job that a message with these headers is.
 #[must_use]
-pub fn job_name(headers: &[(String, String)]) -> Option<&str> {
-    job_header(headers).map(|(_, value)| value.as_str())
+pub fn job_name(headers: &super::Headers) -> Option<&str> {
+    job_header(headers).map(|(_, value)| value)
 }
 
 /// How a message has a text. The better one is the greater.

@@ -82,7 +82,7 @@ pub struct Message {
     pub published_ms: u64,
     pub priority: u8,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub headers: Vec<(String, String)>,
+    pub headers: crate::api::Headers,
     #[serde(default, skip_serializing_if = "is_default")]
     pub content_type: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]

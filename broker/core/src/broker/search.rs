@@ -105,7 +105,7 @@ pub(super) fn parse(bytes: &[u8]) {
             ..Search::default()
         });
         matcher.takes_record(bytes, bytes);
-        let headers = text.lines().map(|line| (line.to_owned(), line.to_owned())).collect();
+        let headers = text.lines().map(|line| (line, line)).collect();
         matcher.show_message(
             &mut FoundMessage::default(),
             &NewMessage { headers, ..NewMessage::default() },

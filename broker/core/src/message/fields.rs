@@ -66,11 +66,10 @@ pub(super) fn put(out: &mut Vec<u8>, tag: u8, value: &[u8]) {
 
 /// Appends a header or an attribute: the name's length, the name, and the value to the field's end.
 pub(super) fn put_pair(out: &mut Vec<u8>, tag: u8, name: &str, value: &str) {
-    let mut front = Vec::with_capacity(10);
-    put_varint(&mut front, name.len() as u64);
+    let front = (name.len().max(1).ilog2() / 7 + 1) as usize;
     out.push(tag);
-    put_varint(out, (front.len() + name.len() + value.len()) as u64);
-    out.extend(front);
+    put_varint(out, (front + name.len() + value.len()) as u64);
+    put_varint(out, name.len() as u64);
     out.extend(name.as_bytes());
     out.extend(value.as_bytes());
 }

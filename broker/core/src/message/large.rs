@@ -72,7 +72,7 @@ impl Reference {
     /// Leaves out all but so many bytes of the payload. A header then has the whole length.
     pub(crate) fn shorten(&mut self, message: &mut NewMessage, most: usize) {
         if self.payload_len > most {
-            message.headers.push((WHOLE_BYTES_HEADER.to_owned(), self.payload_len.to_string()));
+            message.headers.push(WHOLE_BYTES_HEADER, &self.payload_len.to_string());
             self.payload_len = most;
         }
     }
@@ -80,28 +80,23 @@ impl Reference {
     /// Completes a decoded message with the bytes of all its parts.
     pub(crate) fn complete(&self, message: &mut NewMessage, mut parts: Bytes) {
         let envelope = parts.split_to(self.envelope_len);
-        if let Some(value) = envelope_mut(message).filter(|_| !envelope.is_empty()) {
-            *value = String::from_utf8_lossy(&envelope).into_owned();
+        if !envelope.is_empty() {
+            message.headers.replace(ENVELOPE_HEADER, &String::from_utf8_lossy(&envelope));
         }
         message.payload = parts;
     }
 }
 
-fn envelope_mut(message: &mut NewMessage) -> Option<&mut String> {
-    message.headers.iter_mut().find(|of| of.0 == ENVELOPE_HEADER).map(|of| &mut of.1)
-}
-
 /// Its envelope, if that is too long for a record.
 pub(crate) fn long_envelope(message: &NewMessage) -> Option<&str> {
-    let (_, value) = message.headers.iter().find(|of| of.0 == ENVELOPE_HEADER)?;
-    (value.len() > ENVELOPE_MAX).then_some(value)
+    message.headers.get(ENVELOPE_HEADER).filter(|value| value.len() > ENVELOPE_MAX)
 }
 
 /// As [`encode_headers`].
 pub(crate) fn encode_large_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8>) {
     let (start, mut content) = (out.len(), content.clone());
-    if let Some(value) = envelope_mut(&mut content).filter(|of| of.len() > ENVELOPE_MAX) {
-        value.clear();
+    if long_envelope(&content).is_some() {
+        content.headers.replace(ENVELOPE_HEADER, "");
     }
     encode_headers(head, &content, out);
     out[start] = VERSION;

@@ -46,7 +46,7 @@ pub const HEAD_LEN: usize = 18;
 /// A message of AMQP is never refused, because without confirms it would be lost with those behind it. There a time without an offset
 /// is in UTC, as Celery's workers read it.
 pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> Result<u64, Fault> {
-    let find = |name| message.headers.iter().find(|of| of.0 == name).map(|of| of.1.trim());
+    let find = |name| message.headers.get(name).map(str::trim);
     let Some(text) = find(header).filter(|text| !text.is_empty()) else { return Ok(0) };
     let left = |text: &str| {
         let at_us = u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_microsecond());
@@ -123,7 +123,7 @@ pub(crate) fn stub(head: &MessageHead) -> Vec<u8> {
 /// Appends the headers of this message's record to `out`; the payload is the record's payload as it is. What
 /// [`check`] lets pass takes at most 65,535 bytes, the most that a record's headers may have.
 pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8>) {
-    out.reserve(HEAD_LEN + content.headers_size() + 8 * (content.headers.len() + 3));
+    out.reserve(HEAD_LEN + content.headers_size() + content.headers.packed_len() / 2 + 24);
     out.push(VERSION);
     head.band.put(out);
     out.extend(head.seq.0.to_le_bytes());
@@ -181,7 +181,12 @@ pub fn decode(
             Field::Key(text) => content.key = Some(text.to_owned()),
             Field::ContentType(text) => content.content_type = Some(text.to_owned()),
             Field::CorrelationId(text) => content.correlation_id = Some(text.to_owned()),
-            Field::Header(name, value) => content.headers.push((name.to_owned(), value.to_owned())),
+            Field::Header(name, value) => {
+                if content.headers.is_empty() {
+                    content.headers.reserve(headers.len() - HEAD_LEN);
+                }
+                content.headers.push(name, value);
+            }
             Field::DeadLetter(value) => {
                 let letter = origin::read(value).ok_or(BadMessage::Field(tag::DEAD_LETTER))?;
                 content.dead_letter = Some(Box::new(letter));
@@ -304,8 +309,8 @@ fn check_bounds(
     if len > payload_max {
         return Err(Fault::PayloadTooLarge { len: len as u64, max: payload_max as u64 });
     }
-    let envelope = message.headers.iter().find(|(name, _)| name == ENVELOPE_HEADER);
-    let len = message.headers_size() - envelope.map_or(0, |(_, of)| of.len().min(envelope_max));
+    let envelope = message.headers.get(ENVELOPE_HEADER);
+    let len = message.headers_size() - envelope.map_or(0, |text| text.len().min(envelope_max));
     if len > HEADERS_MAX {
         return Err(Fault::HeadersTooLarge { len: len as u64, max: HEADERS_MAX as u64 });
     }

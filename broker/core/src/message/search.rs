@@ -3,7 +3,9 @@
 use super::fields::Field;
 use super::needle::{Needle, means_header};
 use super::split;
-use crate::api::{Fit, FoundMessage, JOB_HEADERS, NewMessage, Search, job_header, job_name};
+use crate::api::{
+    Fit, FoundMessage, Headers, JOB_HEADERS, NewMessage, Search, job_header, job_name,
+};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of an [`Excerpt`]. Half of them are the payload's in any case.
@@ -19,8 +21,8 @@ const PREVIEW: (usize, usize) = (200, 60);
 pub struct Excerpt {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) correlation_id: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "Headers::is_empty")]
+    headers: Headers,
     pub(crate) payload: String,
     /// Whose share of the results it uses.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,12 +33,12 @@ impl Excerpt {
     pub(crate) fn of(message: &NewMessage) -> Self {
         let mut room = EXCERPT_MAX / 2;
         let mut fits = |len: usize| room.checked_sub(len).map(|left| room = left).is_some();
-        let size = |(name, value): &(String, String)| name.len() + value.len() + PAIR;
+        let size = |(name, value): &(&str, &str)| name.len() + value.len() + PAIR;
         // First, so that nothing takes its room.
         let job = job_header(&message.headers).filter(|of| fits(size(of)));
         let correlation_id = message.correlation_id.clone().filter(|id| fits(id.len()));
         let others = message.headers.iter().filter(|of| Some(*of) != job && fits(size(of)));
-        let headers = job.into_iter().chain(others).cloned().collect();
+        let headers = job.into_iter().chain(others).collect();
         let payload = text_of(&message.payload, room + EXCERPT_MAX / 2);
         Self { correlation_id, headers, payload, tenant: message.owner().map(Into::into) }
     }
@@ -166,21 +168,22 @@ impl Matcher {
         result: &str,
     ) {
         hit.correlation_id = excerpt.and_then(|of| of.correlation_id.clone());
-        let headers = excerpt.map(|of| &*of.headers).unwrap_or_default();
+        let none = Headers::default();
+        let headers = excerpt.map_or(&none, |excerpt| &excerpt.headers);
         self.show(hit, headers, excerpt.map(|of| of.payload.as_bytes()), result);
     }
 
     fn show(
         &self,
         hit: &mut FoundMessage,
-        headers: &[(String, String)],
+        headers: &Headers,
         payload: Option<&[u8]>,
         result: &str,
     ) {
         hit.job = job_name(headers).map(str::to_owned);
         hit.preview = payload.map(|payload| self.preview(payload));
         let id = hit.correlation_id.as_deref().unwrap_or_default();
-        let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+
         let mut best = self.fit(payload.unwrap_or_default());
         for (name, value) in [("correlation id", id), ("result", result)].into_iter().chain(headers)
         {
@@ -208,11 +211,11 @@ mod tests {
 
     #[test]
     fn an_excerpt_is_bounded_and_leaves_out_what_does_not_fit() {
-        let headers = vec![("long".into(), "x".repeat(600)), ("shop".into(), "7".into())];
+        let headers = vec![("long".into(), "x".repeat(600)), ("shop".into(), "7".into())].into();
         let (payload, correlation_id) = ("é".repeat(900).into(), Some("o-1".into()));
         let message = NewMessage { payload, headers, correlation_id, ..NewMessage::default() };
         let excerpt = Excerpt::of(&message);
-        assert_eq!((excerpt.headers.len(), excerpt.bytes()), (1, EXCERPT_MAX));
+        assert_eq!((excerpt.headers.iter().count(), excerpt.bytes()), (1, EXCERPT_MAX));
         let binary = NewMessage { payload: vec![0xff; 2_000].into(), ..message };
         assert!(Excerpt::of(&binary).is_within_bounds());
     }

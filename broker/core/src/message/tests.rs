@@ -19,7 +19,7 @@ fn headers(head: &MessageHead, content: &NewMessage) -> Vec<u8> {
 fn full() -> NewMessage {
     NewMessage {
         payload: Bytes::from_static(b"hello"),
-        headers: vec![("a".into(), "1".into()), ("a".into(), String::new())],
+        headers: vec![("a".into(), "1".into()), ("a".into(), String::new())].into(),
         content_type: Some("text/plain".into()),
         correlation_id: Some(String::new()),
         key: Some("k-1".into()),
@@ -237,7 +237,7 @@ fn what_is_no_message_is_an_error() {
 fn whatever_passes_the_check_fits_the_headers_of_a_record() {
     // The most fields for their bytes: a name of one byte, and no value.
     let many = vec![("a".to_owned(), String::new()); HEADERS_MAX];
-    let content = NewMessage { headers: many, ..NewMessage::default() };
+    let content = NewMessage { headers: many.into(), ..NewMessage::default() };
     check(&content).unwrap();
     let bytes = headers(&head(), &content);
     assert!(bytes.len() <= 65_535, "{}", bytes.len());
@@ -252,7 +252,7 @@ fn what_is_too_large_is_refused_with_the_payload_first() {
     let kind = |message: &NewMessage| check(message).map_err(|fault| fault.kind());
     let most = NewMessage {
         payload: payload(PAYLOAD_MAX),
-        headers: header(HEADERS_MAX - KEY_MAX),
+        headers: header(HEADERS_MAX - KEY_MAX).into(),
         key: key(KEY_MAX),
         ..NewMessage::default()
     };
@@ -266,7 +266,7 @@ fn what_is_too_large_is_refused_with_the_payload_first() {
         assert_eq!(kind(&message), Err(FaultKind::Invalid));
     }
     for len in [0, KEY_MAX + 1] {
-        let message = NewMessage { headers: Vec::new(), key: key(len), ..most.clone() };
+        let message = NewMessage { headers: Vec::new().into(), key: key(len), ..most.clone() };
         assert_eq!(kind(&message), Err(FaultKind::Invalid));
     }
     let late = NewMessage { delay_ms: u64::MAX, ..NewMessage::default() };
@@ -274,7 +274,7 @@ fn what_is_too_large_is_refused_with_the_payload_first() {
     let keyed = NewMessage { fairness_key: Some(String::new()), ..NewMessage::default() };
     assert_eq!(kind(&keyed), Err(FaultKind::Invalid));
     let nameless = vec![(String::new(), "v".to_owned())];
-    let message = NewMessage { headers: nameless, ..NewMessage::default() };
+    let message = NewMessage { headers: nameless.into(), ..NewMessage::default() };
     assert_eq!(kind(&message), Err(FaultKind::Invalid));
 }
 
@@ -291,7 +291,7 @@ fn any_message() -> impl Strategy<Value = NewMessage> {
             let priority = Band::DEFAULT;
             NewMessage {
                 payload,
-                headers,
+                headers: headers.into(),
                 content_type,
                 correlation_id,
                 key,

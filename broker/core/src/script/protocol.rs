@@ -25,7 +25,7 @@ pub type Answer = Result<BTreeMap<String, String>, String>;
 /// What a script sees of a message, beside its payload. The fields are those of [`NewMessage`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Input {
-    pub headers: Vec<(String, String)>,
+    pub headers: crate::api::Headers,
     pub content_type: Option<String>,
     pub fairness_key: Option<String>,
     pub priority: u8,

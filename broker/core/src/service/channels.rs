@@ -82,8 +82,8 @@ impl Caller {
     }
 
     /// Refuses a `user_id` that nobody has checked. Notes how far the message's routing keys may lead when it is dead.
-    pub(super) fn check_envelope(&self, headers: &mut Vec<(String, String)>) -> Result<(), Error> {
-        let Some((_, envelope)) = headers.iter().find(|(name, _)| name == ENVELOPE_HEADER) else {
+    pub(super) fn check_envelope(&self, headers: &mut crate::api::Headers) -> Result<(), Error> {
+        let Some(envelope) = headers.get(ENVELOPE_HEADER) else {
             return Ok(());
         };
         if !self.is_amqp && !self.grant().has(Right::Admin) && has_user_id(envelope) {
@@ -92,8 +92,7 @@ impl Caller {
             )));
         }
         if !self.grant().covers_all() {
-            headers.retain(|(name, _)| name != PREFIX_HEADER);
-            headers.push((PREFIX_HEADER.to_owned(), self.grant().prefix.clone()));
+            headers.set(PREFIX_HEADER, &self.grant().prefix);
         }
         Ok(())
     }

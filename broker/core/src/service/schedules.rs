@@ -117,9 +117,10 @@ impl Local<'_> {
         if self.is_foreign(&name).await? {
             return Err(Error::forbidden("a schedule of another tenant has this name"));
         }
-        let mut headers = Vec::from_iter(definition.message.headers);
+        let mut headers = crate::api::Headers::from_iter(definition.message.headers);
         self.caller.check_envelope(&mut headers)?;
-        definition.message.headers = crate::tree::CollectTree::collect_tree(headers.into_iter());
+        let owned = headers.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        definition.message.headers = crate::tree::CollectTree::collect_tree(owned);
         let (shown, is_new) = self.broker.set_schedule(self.name, name, definition, by).await?;
         Ok((self.told(shown), is_new))
     }

@@ -60,9 +60,7 @@ pub(crate) fn bucket_id(secret: &[u8; 16], name: &str, values: &[&str]) -> Bucke
 
 fn value_of<'a>(message: &'a NewMessage, part: &KeyPart) -> Option<&'a str> {
     match part {
-        KeyPart::Header(name) => {
-            message.headers.iter().find(|(of, _)| of == name).map(|(_, value)| &**value)
-        }
+        KeyPart::Header(name) => message.headers.get(name),
         KeyPart::Attribute(name) => message.attributes.get(name),
         KeyPart::FairnessKey => message.fairness_key.as_deref(),
     }

@@ -33,7 +33,7 @@ async fn with_groups(mut settings: Value) -> Scene {
 }
 
 fn with(mut message: NewMessage, name: &str, value: impl ToString) -> NewMessage {
-    message.headers.push((name.to_owned(), value.to_string()));
+    message.headers.push(name, &value.to_string());
     message
 }
 
@@ -74,7 +74,7 @@ async fn send(scene: &Scene, messages: impl Into<Vec<NewMessage>>) -> String {
 /// Acked, failed and open, of a follower that came alone.
 fn counts(got: &[Delivered]) -> [u64; 3] {
     let [one] = got else { panic!("{}", texts(got)) };
-    let [(_, counts)] = &one.message.content.headers[..] else { panic!("{one:?}") };
+    let [(_, counts)] = Vec::from_iter(&one.message.content.headers)[..] else { panic!("{one:?}") };
     ["acked", "failed", "open"].map(|of| counts.parse::<Value>().unwrap()[of].as_u64().unwrap())
 }
 
@@ -151,7 +151,7 @@ async fn every_other_end_counts_as_failed_and_a_dead_letter_is_no_member() {
         letters().await.into_iter().map(|of| of.content)
     {
         let member = ("plimsoll-ended-member".to_owned(), format!("1:{}", char::from(payload[1])));
-        assert_eq!(headers, [member, first_id(dead_letter.unwrap().seq.0)]);
+        assert_eq!(headers, vec![member, first_id(dead_letter.unwrap().seq.0)].into());
     }
 }
 
@@ -453,7 +453,7 @@ async fn a_job_that_was_given_anothers_group_gets_it_again_after_its_end() {
     restore(&to, &save(&from).await).await.unwrap();
     assert_eq!(send(&restored, again.clone()).await, "=2");
     scene.settle(Verb::Reject, &parent).await;
-    assert_eq!(next(&dead).await[0].message.content.headers, [first_id(1)]);
+    assert_eq!(next(&dead).await[0].message.content.headers, vec![first_id(1)].into());
     drop(dead);
     for _ in 0..2 {
         scene.crash().await;
@@ -519,7 +519,8 @@ async fn a_follower_has_its_counts_wherever_it_is_redriven() {
     let dead = scene.beside("dead", json!({})).await;
     let moved = |mut got: Vec<Delivered>| {
         let headers = &mut got[0].message.content.headers;
-        assert_eq!(headers.extract_if(.., |of| *of == first_id(1)).count(), 1);
+        assert_eq!(headers.iter().filter(|(name, _)| *name == first_id(1).0).count(), 1);
+        assert_eq!(headers.remove(|name| name == first_id(1).0), Some(first_id(1).1));
         got
     };
     send(&scene, [follower("f", 1)]).await;
@@ -529,7 +530,7 @@ async fn a_follower_has_its_counts_wherever_it_is_redriven() {
     scene.broker.redrive_to(&scene.queue, Some(vec![Seq(1)]), Some(name("other"))).await.unwrap();
     assert_eq!(counts(&moved(work(&other, Verb::Reject, 1).await)), [0, 1, 0]);
     let letter = moved(next(&dead).await);
-    assert_eq!(letter[0].message.content.headers[0].0, "plimsoll-ended-counts");
+    assert_eq!(letter[0].message.content.headers.iter().next().unwrap().0, "plimsoll-ended-counts");
     dead.settle(Verb::Nack, &letter).await;
     scene.broker.redrive_to(&dead.queue, None, Some(name("jobs"))).await.unwrap();
     assert_eq!(counts(&moved(scene.take(1).await)), [0, 1, 0]);
@@ -583,7 +584,8 @@ async fn a_named_job_keeps_its_first_id_and_time_wherever_it_moves() {
         dead.settle(Verb::Reject, &next(&dead).await).await;
         scene.broker.redrive_to(&dead.queue, None, Some(name("jobs"))).await.unwrap();
         let first = ("plimsoll-first-id".to_owned(), format!("1:jobs:{at_ms}"));
-        assert_eq!(scene.take(1).await[0].message.content.headers[1..], [first]);
+        let got = scene.take(1).await;
+        assert_eq!(Vec::from_iter(&got[0].message.content.headers)[1..], [(&*first.0, &*first.1)]);
     }
 }
 

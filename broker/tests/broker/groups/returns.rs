@@ -22,7 +22,7 @@ async fn work_off(scene: &Scene) -> Vec<String> {
     let mut done = Vec::new();
     while let got @ [_] = &mut scene.take(1).await[..] {
         let headers = &mut got[0].message.content.headers;
-        headers.retain(|(header, _)| header != "plimsoll-first-id");
+        headers.remove(|header| header == "plimsoll-first-id");
         let is_whole = headers.is_empty() || counts(got)[1..] == [0, 0];
         scene.settle(if is_whole { Verb::Ack } else { Verb::Reject }, got).await;
         done.extend(is_whole.then(|| texts(got)));

@@ -28,7 +28,8 @@ impl Rule for Throttled {
     async fn prepare(&self, life: &Life) -> Done {
         life.declare("jobs", no_backoff()).await?;
         for customer in ["a", "b", "c"] {
-            let like = NewMessage { headers: vec![("of".into(), customer.into())], ..sized(100) };
+            let like =
+                NewMessage { headers: vec![("of".into(), customer.into())].into(), ..sized(100) };
             life.publish("jobs", &names(customer, 4), &like).await?;
         }
         Ok(())

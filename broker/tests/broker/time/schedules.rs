@@ -30,7 +30,7 @@ fn serve(scene: &Scene) -> Served {
 /// The due time of each message, in hours.
 fn hours(got: &[Delivered]) -> Vec<u64> {
     let headers = got.iter().flat_map(|one| &one.message.content.headers);
-    let due = headers.filter(|(name, _)| name == "plimsoll-due-ms");
+    let due = headers.filter(|(name, _)| *name == "plimsoll-due-ms");
     due.map(|(_, at)| (at.parse::<u64>().unwrap() - BEGIN_MS) / 3_600_000).collect()
 }
 

@@ -403,7 +403,7 @@ mod tests {
     fn a_copy_arrives_as_it_has_left() {
         let moved = NewMessage {
             payload: Bytes::from_static(b"\xff"),
-            headers: vec![("a".to_owned(), "ä".to_owned())],
+            headers: vec![("a".to_owned(), "ä".to_owned())].into(),
             content_type: Some("text/plain".to_owned()),
             correlation_id: Some("c".to_owned()),
             fairness_key: Some("f".to_owned()),

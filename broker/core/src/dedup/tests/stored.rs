@@ -44,7 +44,7 @@ fn the_hashes_are_those_of_the_format_page() {
     assert_eq!(digests.key(Q, "k-1"), 0x5534_6031_0162_a48f_600d_c9a8_0166_6575);
     let message = crate::api::NewMessage {
         payload: bytes::Bytes::from_static(b"hello"),
-        headers: vec![("a".into(), "1".into()), ("a".into(), String::new())],
+        headers: vec![("a".into(), "1".into()), ("a".into(), String::new())].into(),
         content_type: Some("text/plain".into()),
         correlation_id: Some("any".into()),
         key: Some("k-1".into()),
@@ -58,7 +58,7 @@ fn what_two_messages_must_have_in_common_is_in_the_hash() {
     let digests = Digests::new(KEY);
     let one = crate::api::NewMessage {
         payload: bytes::Bytes::from_static(b"hello"),
-        headers: vec![("ab".into(), "c".into())],
+        headers: vec![("ab".into(), "c".into())].into(),
         ..Default::default()
     };
     let hash = digests.content(&one);
@@ -68,9 +68,9 @@ fn what_two_messages_must_have_in_common_is_in_the_hash() {
     assert_eq!(digests.content(&other), hash);
     let changes: [fn(&mut crate::api::NewMessage); 5] = [
         |message| message.payload = bytes::Bytes::from_static(b"hell"),
-        |message| message.headers = vec![("a".into(), "bc".into())],
-        |message| message.headers.push((String::new(), String::new())),
-        |message| message.headers.clear(),
+        |message| message.headers = vec![("a".into(), "bc".into())].into(),
+        |message| message.headers.push("", ""),
+        |message| message.headers = Default::default(),
         |message| message.content_type = Some("x".into()),
     ];
     for change in changes {
@@ -211,7 +211,8 @@ proptest! {
 #[test]
 fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
     let headers = vec![("traceparent".into(), "1".into())];
-    let message = crate::api::NewMessage { headers, ..crate::api::NewMessage::default() };
+    let message =
+        crate::api::NewMessage { headers: headers.into(), ..crate::api::NewMessage::default() };
     let (mut index, content) = (marks(), Digests::new(KEY).content(&message));
     let earlier = Digests::new(KEY).content_with_trace(&message).unwrap();
     assert_ne!(earlier, content);
@@ -223,6 +224,6 @@ fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
 fn a_newer_client_repeats_the_job_of_an_older_one() {
     let older = crate::api::NewMessage::default();
     let headers = vec![("plimsoll-typed".into(), "point".into())];
-    let newer = crate::api::NewMessage { headers, ..older.clone() };
+    let newer = crate::api::NewMessage { headers: headers.into(), ..older.clone() };
     assert_eq!(Digests::new(KEY).content(&newer), Digests::new(KEY).content(&older));
 }

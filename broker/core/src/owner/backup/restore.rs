@@ -223,8 +223,8 @@ fn place_last_run(
     stored: &StoredMessage,
     place: Place,
 ) {
-    let name = stored.content.headers.iter().find(|(name, _)| name == SCHEDULE_HEADER);
-    let Some(name) = name.and_then(|(_, name)| QueueName::new(name).ok()) else { return };
+    let name = stored.content.headers.get(SCHEDULE_HEADER);
+    let Some(name) = name.and_then(|name| QueueName::new(name).ok()) else { return };
     let Some(mut progress) = shard.state.schedule(queue, &name).map(|of| of.progress) else {
         return;
     };

@@ -9,7 +9,7 @@ use super::stored::Append;
 use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
 use super::{Done, Publishes, Sink, follow_ups, groups};
-use crate::api::group::{is_named_job, is_role};
+use crate::api::group::{has_role, is_named_job};
 use crate::api::{
     Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq,
 };
@@ -64,7 +64,7 @@ impl Publishes {
         }
         let mut refused = Vec::new();
         if let Some(runtime) = runtime
-            && messages.iter().any(|of| of.headers.iter().any(is_role))
+            && messages.iter().any(has_role)
             && let Some(state) = shard.state.queue(queue)
         {
             hashes.clear();
@@ -98,7 +98,7 @@ impl Publishes {
         }
         if let Some(ordered) = runtime.filter(|of| of.is_ordered()) {
             // Many clients of AMQP give each message a priority, and a quorum queue takes it unasked.
-            let is_amqp = |of: &NewMessage| of.headers.iter().any(|of| of.0 == ENVELOPE_HEADER);
+            let is_amqp = |of: &NewMessage| of.headers.contains(ENVELOPE_HEADER);
             for one in &mut messages {
                 if one.priority != Band::DEFAULT
                     && is_amqp(one)
@@ -626,5 +626,5 @@ pub(super) fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
 pub(super) fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
     let tenant = message.owner().map_or(0, |name| name.len() + 18);
-    160 + (8 * message.headers.len() + tenant) as u64 + letter
+    160 + (8 * message.headers.iter().count() + tenant) as u64 + letter
 }

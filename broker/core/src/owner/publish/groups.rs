@@ -7,7 +7,8 @@ use super::job::{Chunk, Job, Part};
 use super::prefix_bytes::is_moving;
 use super::{Publishes, Sink, Stop, full_fault};
 use crate::api::group::{
-    COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, drop_claimed_return, is_role, rejoin, tenant_of,
+    COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, drop_claimed_return, has_role, is_role, rejoin,
+    tenant_of,
 };
 use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
 use crate::bounds;
@@ -31,7 +32,7 @@ pub(super) fn prepare(
     state: &Queue,
     messages: &mut [NewMessage],
 ) -> Vec<(usize, Fault)> {
-    let all = messages.iter_mut().enumerate().filter(|(_, of)| of.headers.iter().any(is_role));
+    let all = messages.iter_mut().enumerate().filter(|(_, message)| has_role(message));
     all.filter_map(|(at, message)| Some((at, prepare_one(runtime, state, message).err()?)))
         .collect()
 }
@@ -44,9 +45,9 @@ fn prepare_one(runtime: &Runtime, state: &Queue, message: &mut NewMessage) -> Re
     }
     drop_claimed_return(message);
     // Any other copy belongs to no group. AMQP makes its dead letters itself.
-    let is_amqp = message.headers.iter().any(|of| of.0 == ENVELOPE_HEADER);
+    let is_amqp = message.headers.contains(ENVELOPE_HEADER);
     if message.dead_letter.is_some() || message.moved_from.is_some() || is_amqp {
-        message.headers.retain(|of| !is_role(of));
+        message.headers.remove(is_role);
         return Ok(());
     } else if !runtime.has_groups {
         return Err(Fault::GroupsOff);
@@ -56,7 +57,7 @@ fn prepare_one(runtime: &Runtime, state: &Queue, message: &mut NewMessage) -> Re
         let why = "a message of a group cannot have a unique key: the broker could drop the message as a duplicate, and its group would keep waiting";
         return Err(Fault::Invalid(why.into()));
     }
-    message.headers.retain(|of| of.0 != COUNTS);
+    message.headers.remove(|name| name == COUNTS);
     if role.follower.is_some() && message.headers_size() + COUNTS_ROOM > HEADERS_MAX {
         let why = format!(
             "the headers of a group's last step must leave {COUNTS_ROOM} bytes free for the group's counts"

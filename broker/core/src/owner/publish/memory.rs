@@ -3,7 +3,7 @@
 use super::Sink;
 use super::job::Job;
 use super::prefix_bytes::is_moving;
-use crate::api::group::{Role, is_role};
+use crate::api::group::{Role, has_role};
 use crate::api::{Fault, NewMessage, QueueId};
 use crate::owner::shard::Shard;
 use crate::share::{NO_MEMORY_FOR_QUEUES, short_of_memory};
@@ -24,7 +24,7 @@ pub(crate) fn no_memory(shard: &Shard<impl Sink>, queue: QueueId) -> String {
 
 fn bytes(shard: &Shard<impl Sink>, queue: QueueId, message: &NewMessage) -> u64 {
     let Some(state) = shard.state.queue(queue) else { return 0 };
-    let role = message.headers.iter().any(is_role).then(|| Role::of(message, 0).ok()).flatten();
+    let role = has_role(message).then(|| Role::of(message, 0).ok()).flatten();
     let bytes = match role {
         Some(Role { follower: Some(group), .. }) => {
             2 * ENTRY + state.memory_for_members(group.size)

@@ -28,8 +28,7 @@ pub(crate) struct Runs {
 
 /// A hash of the id of Celery's task, and whether Celery has published it as a retry.
 fn celery_task(message: &NewMessage) -> Option<(u64, bool)> {
-    let header =
-        |wanted| message.headers.iter().find(|(name, _)| name == wanted).map(|pair| &pair.1);
+    let header = |name| message.headers.get(name);
     let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(header("id")?);
     header("lang").map(|_| (id, header("retries").is_some_and(|count| count != "0")))
 }

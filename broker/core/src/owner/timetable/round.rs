@@ -78,7 +78,7 @@ fn read(logs: &[(Band, LaneLog)], from: &Mark, to: &Mark) -> Result<Found, ReadE
             let (_, Seq(due_ms)) =
                 message::decode_origin(record.headers).filter(|of| of.0 == ORIGIN)?;
             let (head, stored) = message::decode(record.headers, Bytes::new(), 0).ok()?;
-            let (_, name) = stored.content.headers.iter().find(|of| of.0 == SCHEDULE_HEADER)?;
+            let name = stored.content.headers.get(SCHEDULE_HEADER)?;
             let (due_ms, place) = ((due_ms > 0).then_some(due_ms), Some((*band, offset.0)));
             Some((QueueName::new(name).ok()?, Run { id: head.seq, due_ms, published_ms, place }))
         };

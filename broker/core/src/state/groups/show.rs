@@ -34,10 +34,10 @@ impl Queue {
             unknown_counts(&message.content)
         };
         let headers = &mut message.content.headers;
-        headers.retain(|of| {
-            if of.0 == COUNTS { counts.is_none() } else { !(is_delivery && is_role(of)) }
+        headers.remove(|name| {
+            if name == COUNTS { counts.is_some() } else { is_delivery && is_role(name) }
         });
-        headers.extend(counts.map(|of| (COUNTS.to_owned(), of)));
+        headers.extend(counts.map(|counts| (COUNTS, counts)));
     }
 
     pub(crate) fn has_groups(&self) -> bool {

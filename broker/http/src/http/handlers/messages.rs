@@ -23,8 +23,8 @@ use std::time::Duration;
 fn cut_for_page(call: &Call<'_>, message: &mut StoredMessage) -> Option<usize> {
     call.parts.extensions.get::<FromPage>()?;
     let payload = Some(&mut message.content.payload).filter(|of| of.len() >= PAYLOAD_MAX)?;
-    let whole = message.content.headers.extract_if(.., |of| of.0 == WHOLE_BYTES_HEADER).last();
-    let len = whole.and_then(|of| of.1.parse().ok()).unwrap_or(payload.len());
+    let whole = message.content.headers.remove(|name| name == WHOLE_BYTES_HEADER);
+    let len = whole.and_then(|of| of.parse().ok()).unwrap_or(payload.len());
     // Between two characters, if it is text.
     let end = (PAYLOAD_MAX - 4..PAYLOAD_MAX).find(|at| payload[*at] & 0xc0 != 0x80);
     payload.truncate(end.unwrap_or(PAYLOAD_MAX));

@@ -1,7 +1,9 @@
 //! Messages, as they come and as they go.
 
 use super::dead::LetterOut;
-use crate::api::{Attributes, Band, Delivered, HEADERS_MAX, KEY_MAX, NewMessage, StoredMessage};
+use crate::api::{
+    Attributes, Band, Delivered, HEADERS_MAX, Headers, KEY_MAX, NewMessage, StoredMessage,
+};
 use crate::http::error::Problem;
 use crate::service::Bounds;
 use crate::{frames, json};
@@ -20,7 +22,12 @@ use std::fmt;
 
 /// Names and values in the order in which they were written; no name twice.
 #[derive(Debug, Default)]
-pub(in crate::http) struct Pairs(pub(in crate::http) Vec<(String, String)>);
+pub(in crate::http) struct Pairs(pub(in crate::http) Headers);
+
+/// A string of JSON, which is copied only if it has an escape.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Pairs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -33,23 +40,22 @@ impl<'de> Deserialize<'de> for Pairs {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Pairs, A::Error> {
-                let mut pairs: Vec<(String, String)> = Vec::new();
-                let mut seen = std::collections::HashSet::new();
-                let mut size = 0;
-                while let Some((name, value)) = map.next_entry::<String, String>()? {
-                    if name.is_empty() || !seen.insert(name.clone()) {
-                        return Err(A::Error::custom(
-                            "each header needs a name, and no name may come twice",
-                        ));
-                    }
-                    size += name.len() + value.len();
-                    pairs.push((name, value));
-                    if size > HEADERS_MAX {
-                        break;
-                    }
+                let (mut pairs, mut size) = (Headers::default(), 0);
+                while size <= HEADERS_MAX
+                    && let Some((Text(name), Text(value))) = map.next_entry()?
+                {
+                    size += name.len().max(1) + value.len();
+                    pairs.push(&name, &value);
+                }
+                let mut names = Vec::from_iter(pairs.iter().map(|(name, _)| name));
+                names.sort_unstable();
+                if names.first() == Some(&"") || !names.is_sorted_by(|one, next| one < next) {
+                    return Err(A::Error::custom(
+                        "each header needs a name, and no name may come twice",
+                    ));
                 }
                 // They are too large, which is said later: the rest of a long line must not take many times its size.
-                while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+                while size > HEADERS_MAX && map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
                 Ok(Pairs(pairs))
             }
         }
@@ -58,7 +64,7 @@ impl<'de> Deserialize<'de> for Pairs {
 }
 
 /// The value of `Plimsoll-Headers`.
-pub(in crate::http) fn headers_from_json(text: &[u8]) -> Result<Vec<(String, String)>, Problem> {
+pub(in crate::http) fn headers_from_json(text: &[u8]) -> Result<Headers, Problem> {
     let pairs: Result<Pairs, _> = serde_json::from_slice(text);
     pairs.map(|pairs| pairs.0).map_err(|error| {
         let why = json::told(text, &error);
@@ -275,20 +281,23 @@ fn read_line(
 }
 
 #[derive(Debug, Default)]
-pub struct PairsOut<'a>(pub Cow<'a, [(String, String)]>);
+pub struct PairsOut<'a>(pub Cow<'a, Headers>);
 
 impl<'de> Deserialize<'de> for PairsOut<'_> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // Not as `Pairs`, which has the bounds of a publish.
         let object = serde_json::Map::deserialize(deserializer)?;
         let pairs = object.into_iter().map(|(name, value)| Ok((name, String::deserialize(value)?)));
-        pairs.collect::<Result<_, serde_json::Error>>().map(Self).map_err(D::Error::custom)
+        pairs
+            .collect::<Result<_, serde_json::Error>>()
+            .map(|pairs| Self(Cow::Owned(pairs)))
+            .map_err(D::Error::custom)
     }
 }
 
 impl Serialize for PairsOut<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+        serializer.collect_map(self.0.iter())
     }
 }
 
@@ -381,12 +390,12 @@ impl<'a> MessageOut<'a> {
             whole_bytes: None,
             content_type: content.content_type.as_deref().map(Cow::from),
             correlation_id: content.correlation_id.as_deref().map(Cow::from),
-            headers: PairsOut(Cow::from(&content.headers)),
+            headers: PairsOut(Cow::Borrowed(&content.headers)),
             priority: content.priority.shown_priority(),
             fairness_key: content.fairness_key.as_deref().map(Cow::from),
-            attributes: Some(content.attributes.pairs())
-                .filter(|all| !all.is_empty())
-                .map(|all| PairsOut(all.into())),
+            attributes: Some(content.attributes.pairs()).filter(|all| !all.is_empty()).map(|all| {
+                PairsOut(Cow::Owned(all.iter().map(|(name, value)| (name, value)).collect()))
+            }),
             unclassified: content.attributes.is_unclassified().then_some(true),
             dead_letter: content.dead_letter.as_deref().map(Into::into),
             published_ms: message.published_ms,
@@ -438,7 +447,7 @@ mod tests {
         );
         let first = NewMessage {
             payload: Bytes::from_static(b"a"),
-            headers: vec![("z".into(), "1".into()), ("a".into(), "2".into())],
+            headers: vec![("z".into(), "1".into()), ("a".into(), "2".into())].into(),
             content_type: Some("text/plain".into()),
             correlation_id: Some("c".into()),
             key: Some("k".into()),
@@ -485,7 +494,7 @@ mod tests {
     fn headers_that_are_too_large_are_not_all_kept() {
         let names = (0..100_000).map(|at| format!("\"{at}\":\"\"")).collect::<Vec<_>>().join(",");
         let pairs: Pairs = serde_json::from_str(&format!("{{{names}}}")).unwrap();
-        assert!((1_000..2_000).contains(&pairs.0.len()), "{}", pairs.0.len());
+        assert!((1_000..2_000).contains(&pairs.0.iter().count()), "{}", pairs.0.iter().count());
         let line = format!("{{\"payload\":\"a\",\"headers\":{{{names}}}}}");
         let problem = lines(line.as_bytes()).unwrap_err();
         assert_eq!(problem.code.name(), "HEADERS_TOO_LARGE");

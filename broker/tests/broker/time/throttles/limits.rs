@@ -186,7 +186,7 @@ async fn a_queue_whose_bucket_is_just_opening_is_not_called_empty() {
     let settings = serde_json::from_value(serde_json::json!({ "throttles": [each] })).unwrap();
     broker.declare(&queue, settings, None).await.unwrap();
     let mut one = message("x");
-    one.headers.push(("of".into(), "acme".into()));
+    one.headers.push("of", "acme");
     broker.publish(&queue, vec![one; left]).await.unwrap();
     while left > 0 {
         let mut got = broker.receive(&queue, ask(1, std::time::Duration::ZERO)).await.unwrap();

@@ -218,10 +218,9 @@ pub(super) fn print(messages: &[Stored]) -> Result<(), Failure> {
         columns.extend([("DIED IN", Lean::Left), ("WHY", Lean::Left)]);
     }
     columns.push(("PAYLOAD", Lean::Left));
-    search::print_jobs(
-        &columns,
-        messages.iter().map(|of| (job_name(&of.headers), row(of, has_letters))),
-    )
+    let headers = Vec::from_iter(messages.iter().map(|message| message.headers.clone().into()));
+    let rows = messages.iter().map(|message| row(message, has_letters));
+    search::print_jobs(&columns, headers.iter().map(job_name).zip(rows))
 }
 
 fn row(message: &Stored, has_letters: bool) -> Vec<Cell> {

@@ -107,7 +107,10 @@ impl Sandbox {
     fn message(&self, input: Input, payload: &[u8]) -> mlua::Result<Table> {
         let message = self.lua.create_table()?;
         // A header's first value counts, as in a throttle's key.
-        message.raw_set("headers", self.lua.create_table_from(input.headers.into_iter().rev())?)?;
+        message.raw_set(
+            "headers",
+            self.lua.create_table_from(Vec::from_iter(&input.headers).into_iter().rev())?,
+        )?;
         message.raw_set("payload", self.lua.create_string(payload)?)?;
         message.raw_set("content_type", input.content_type)?;
         message.raw_set("fairness_key", input.fairness_key)?;

@@ -24,8 +24,7 @@ impl Key {
         let mut hasher = SipHasher24::new_with_key(secret);
         let values = key_of(message, parts)
             .filter(|all| !all.is_empty() && message.dead_letter.is_none())?;
-        let header = || message.headers.iter().find(|(name, _)| name == TENANT_HEADER);
-        let tenant = message.tenant.as_deref().or_else(|| Some(&header()?.1));
+        let tenant = message.tenant.as_deref().or_else(|| message.headers.get(TENANT_HEADER));
         for value in values.into_iter().chain(tenant) {
             hasher.write(value.as_bytes());
             // UTF-8 never has this byte.

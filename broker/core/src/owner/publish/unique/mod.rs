@@ -67,8 +67,7 @@ pub(super) fn move_tenant_to_header(message: &mut NewMessage) -> Result<(), Faul
     let Some(tenant) = message.tenant.clone().filter(|_| message.dead_letter.is_none()) else {
         return Ok(());
     };
-    message.headers.retain(|(name, _)| name != TENANT_HEADER);
-    message.headers.push((TENANT_HEADER.to_owned(), tenant.to_string()));
+    message.headers.set(TENANT_HEADER, &tenant);
     check_within(message, usize::MAX)
 }
 
@@ -78,9 +77,8 @@ pub(super) fn drop_claimed_tenants(messages: &mut [NewMessage]) -> bool {
         of.dead_letter.is_none()
             && of.moved_from.is_none_or(|(from, _)| from == crate::timetable::ORIGIN)
     };
-    let dropped =
-        |of: &mut NewMessage| of.headers.extract_if(.., |(name, _)| name == TENANT_HEADER).count();
-    messages.iter_mut().filter(is_new).map(dropped).sum::<usize>() > 0
+    let dropped = |message: &mut NewMessage| message.headers.remove(|name| name == TENANT_HEADER);
+    messages.iter_mut().filter(is_new).filter_map(dropped).count() > 0
 }
 
 /// Deletes messages that newer ones have replaced.
