@@ -32,7 +32,7 @@ pub struct NodeBuilder {
     fs: Arc<dyn FileSystem>,
     clock: Arc<dyn Clock>,
     memory: Option<Arc<dyn MemorySource>>,
-    heap: fn() -> u64,
+
     budget: SpareBudget,
     threads: bool,
     keeps_reserve: bool,
@@ -50,7 +50,7 @@ impl NodeBuilder {
             fs: Arc::new(OsFileSystem),
             clock: Arc::new(SystemClock),
             memory: None,
-            heap: || 0,
+
             budget: SpareBudget::default(),
             threads: true,
             keeps_reserve: false,
@@ -94,14 +94,6 @@ impl NodeBuilder {
     #[must_use]
     pub fn memory(mut self, memory: Arc<dyn MemorySource>) -> Self {
         self.memory = Some(memory);
-        self
-    }
-
-    /// Sets where the bytes of the program's heap are read, as a counting allocator has them. Their growth then counts towards the level
-    /// of memory at once, and not only after the next sample. Each append calls it.
-    #[must_use]
-    pub fn heap(mut self, bytes: fn() -> u64) -> Self {
-        self.heap = bytes;
         self
     }
 
@@ -153,8 +145,7 @@ impl NodeBuilder {
     pub fn open(self) -> Result<Node, OpenError> {
         #[cfg(feature = "sim")]
         let (last_generation, pressure) = (self.last_generation, self.pressure);
-        let Self { dirs, options, fs, clock, memory, heap, budget, threads, keeps_reserve, .. } =
-            self;
+        let Self { dirs, options, fs, clock, memory, budget, threads, keeps_reserve, .. } = self;
         options.check()?;
         let files = Arc::new(Files::new(Resolved::over(fs, &dirs)?, options.open_files));
         let fs: Arc<dyn FileSystem> = Arc::new(ClosingCached(Arc::clone(&files)));
@@ -162,8 +153,8 @@ impl NodeBuilder {
             true => Arc::new(SystemMemory::new(Path::new("/"), Arc::new(OsFileSystem))),
             false => Arc::new(NoMemory),
         });
-        let mut memory = MemoryMonitor::new(memory, Arc::clone(&clock), &options.limits);
-        memory.heap = heap;
+        let memory = MemoryMonitor::new(memory, Arc::clone(&clock), &options.limits);
+
         let buffer_bytes = Arc::clone(memory.buffers());
         let mut first_refusal = [0; 8];
         // Only how hints are spread hangs on it.

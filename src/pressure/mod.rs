@@ -21,7 +21,7 @@ pub use disk::{DiskMonitor, DiskReading, DiskReason, Shortage};
 pub(crate) use gauge::millis;
 pub use gauge::{Gauge, STALE};
 pub use memory::{
-    GroupMemory, LimitFrom, MemoryMonitor, MemoryReading, MemoryReason, MemorySample, MemorySource,
-    NoMemory, SystemMemory,
+    CountingAllocator, GroupMemory, LimitFrom, MemoryMonitor, MemoryReading, MemoryReason,
+    MemorySample, MemorySource, NoMemory, SystemMemory,
 };
 pub use thresholds::Thresholds;

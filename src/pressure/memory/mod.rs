@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod container_tests;
 mod group;
+mod heap;
 mod level;
 mod monitor;
 mod reading;
@@ -15,6 +16,7 @@ mod tests;
 mod text;
 mod told;
 
+pub use heap::CountingAllocator;
 pub use monitor::MemoryMonitor;
 pub use reading::{LimitFrom, MemoryReading, MemoryReason};
 pub use system::SystemMemory;

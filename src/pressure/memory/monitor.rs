@@ -25,8 +25,6 @@ pub struct MemoryMonitor {
     gauge: GaugeCell,
     /// Buffers now, and at the last sample: what they grew by since is in no sample.
     buffers: Arc<AtomicU64>,
-    /// The same for the heap, if the program counts it.
-    pub(crate) heap: fn() -> u64,
     sampled: Sampled,
     state: Mutex<State>,
 }
@@ -132,7 +130,7 @@ impl MemoryMonitor {
         let (counted, used) = (AtomicU64::new(0), AtomicU64::new(0));
         let sampled = Sampled { counted, used, soft: far(), hard: far() };
         let (gauge, buffers) = (GaugeCell::default(), Arc::default());
-        Self { source, clock, gauge, buffers, heap: || 0, sampled, state: Mutex::new(state) }
+        Self { source, clock, gauge, buffers, sampled, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -149,10 +147,12 @@ impl MemoryMonitor {
         gauge.max(Gauge { level, permille })
     }
 
+    #[inline]
     fn counted(&self) -> u64 {
-        self.buffers.load(Relaxed).saturating_add((self.heap)())
+        self.buffers.load(Relaxed).saturating_add(super::heap::bytes())
     }
 
+    #[inline]
     pub(crate) fn used_now(&self) -> u64 {
         let grown = self.counted().saturating_sub(self.sampled.counted.load(Relaxed));
         self.sampled.used.load(Relaxed).saturating_add(grown)

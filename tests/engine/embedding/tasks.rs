@@ -2,7 +2,6 @@ use super::*;
 use plimsoll::error::{PublishError, ReadError, Stopped};
 use plimsoll::pressure::{MemorySample, MemorySource};
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const ONE: &[NewRecord<'_>] = &[NewRecord::new(b"x")];
@@ -131,16 +130,4 @@ fn what_all_logs_stage_together_stays_below_the_memory_limit() {
         alone > 2_000_000 && (40 * 300_000..16 << 20).contains(&acks) && publishes < 29 << 20,
         "{staged:?}"
     );
-}
-
-#[test]
-fn growth_of_the_heap_counts_before_the_next_sample() {
-    static HEAP: AtomicU64 = AtomicU64::new(1 << 30);
-    let builder = on(&SimFileSystem::new(1)).memory(Arc::new(Used(50))).heap(|| HEAP.load(Relaxed));
-    let node = builder.without_threads().open().unwrap();
-    let (log, used) = (open(&node, "a"), node.memory_used());
-    assert_eq!(used(), 300 << 30);
-    HEAP.fetch_add(250 << 30, Relaxed);
-    assert_eq!(used(), 550 << 30);
-    assert!(matches!(log.publish(WriteClass::Publish, ONE), Err(PublishError::Limited(_))));
 }

@@ -35,6 +35,7 @@ impl Headers {
 
     /// The first value with this name.
     #[must_use]
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter().find(|(found, _)| *found == name).map(|(_, value)| value)
     }

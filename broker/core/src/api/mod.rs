@@ -261,6 +261,7 @@ impl NewMessage {
 
     /// The bytes that [`HEADERS_MAX`] bounds.
     #[must_use]
+    #[inline]
     pub fn headers_size(&self) -> usize {
         let pairs: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let len = |text: &Option<String>| text.as_ref().map_or(0, String::len);

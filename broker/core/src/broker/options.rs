@@ -30,9 +30,7 @@ pub struct BrokerOptions {
     pub key_window: Duration,
     /// All stored records are checked for damage once in this time; a week by default.
     pub scrub_period: Duration,
-    /// Gives the bytes of the program's heap, if its allocator counts them. Otherwise the broker sees the growth that it has not
-    /// estimated only once a second.
-    pub heap: fn() -> u64,
+
     /// The most queues: 100,000 by default, and never more.
     pub queues_max: usize,
     /// The most messages in flight in all queues together; 1,000,000 by default.
@@ -78,7 +76,7 @@ impl BrokerOptions {
             wait_max,
             key_window: Duration::from_millis(KEY_WINDOW_MS),
             scrub_period: Duration::from_secs(7 * 86_400),
-            heap: || 0,
+
             queues_max: QUEUES_MAX,
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,

@@ -85,7 +85,6 @@ async fn open_all(
             let mut builder = Node::builder(dir)
                 .options(options.node.clone())
                 .spare_budget(spares)
-                .heap(options.heap)
                 .keep_reserve();
             if let Some(fs) = &options.fs {
                 builder = builder.file_system(Arc::clone(fs));

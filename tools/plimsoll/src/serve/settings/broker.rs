@@ -116,7 +116,7 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
     from.number("broker.receive_max", RECEIVE_MAX..=RECEIVE_CEILING, &mut broker.receive_max)?;
     from.time("broker.wait_max", ["1m", "1h"], &mut broker.wait_max)?;
     from.time("broker.key_window", ["5m", "1h"], &mut broker.key_window)?;
-    broker.heap = crate::heap::bytes;
+
     from.time("broker.scrub_period", ["1s", "365d"], &mut broker.scrub_period)?;
     from.number("broker.queues_max", 1..=QUEUES_MAX, &mut broker.queues_max)?;
     from.number("broker.in_flight_max", 1..=u64::MAX, &mut broker.in_flight_max)?;

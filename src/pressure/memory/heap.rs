@@ -1,4 +1,4 @@
-//! Counts the bytes of the heap, so that the broker sees their growth between two measurements of its memory.
+//! Counts the bytes of the heap, so that a node sees their growth between two samples of its memory.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -14,6 +14,7 @@ thread_local! {
 }
 
 /// Only its changes mean something: it starts high, because threads end with changes unreported.
+#[inline]
 pub(crate) fn bytes() -> u64 {
     (1_u64 << 56).wrapping_add_signed(BYTES.load(Relaxed) as i64)
 }
@@ -34,13 +35,13 @@ fn count(change: isize) {
     }
 }
 
-struct Counting;
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+/// The system's allocator, with a count of its bytes. If a program makes it its `#[global_allocator]`, the growth of its heap counts
+/// towards the level of memory at once, and not only after the next sample.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CountingAllocator;
 
 // SAFETY: each call goes to the system's allocator unchanged, and counting neither allocates nor panics.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(taken(layout.size()));
         // SAFETY: the caller keeps the same contract.
@@ -63,21 +64,5 @@ unsafe impl GlobalAlloc for Counting {
         count(taken(size).wrapping_sub(taken(layout.size())));
         // SAFETY: as above.
         unsafe { System.realloc(block, layout, size) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    /// Other tests allocate meanwhile, but far less. The pages are never touched.
-    #[test]
-    fn the_count_follows_a_block_that_grows_and_is_freed() {
-        let before = super::bytes();
-        let quarters = || (super::bytes() + (1 << 27) - before) >> 28;
-        let mut block = std::hint::black_box(Vec::<u8>::with_capacity(1 << 28));
-        assert_eq!(quarters(), 1);
-        block.reserve_exact(2 << 28);
-        assert_eq!(quarters(), 2);
-        drop(block);
-        assert_eq!(quarters(), 0);
     }
 }
