@@ -8,7 +8,11 @@ const MORE: u8 = 0x40;
 
 /// Names and values in the publisher's order. A name may come several times.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Headers(String);
+pub struct Headers {
+    packed: String,
+    /// The bytes of all names and values.
+    text_len: usize,
+}
 
 /// The names and values of [`Headers`].
 #[derive(Clone, Debug)]
@@ -18,19 +22,24 @@ impl Headers {
     /// The name and the value of each.
     #[must_use]
     pub fn iter(&self) -> HeadersIter<'_> {
-        HeadersIter(&self.0)
+        HeadersIter(&self.packed)
     }
 
     /// Whether there is none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.packed.is_empty()
     }
 
     /// The bytes of all names, values and their lengths.
     #[must_use]
     pub const fn packed_len(&self) -> usize {
-        self.0.len()
+        self.packed.len()
+    }
+
+    /// The bytes of all names and values.
+    pub(crate) const fn text_len(&self) -> usize {
+        self.text_len
     }
 
     /// The first value with this name.
@@ -48,20 +57,21 @@ impl Headers {
 
     /// Makes room for about so many bytes of names and values.
     pub fn reserve(&mut self, bytes: usize) {
-        self.0.reserve_exact(bytes);
+        self.packed.reserve_exact(bytes);
     }
 
     /// Adds one at the end.
     pub fn push(&mut self, name: &str, value: &str) {
-        self.0.reserve(name.len() + value.len() + 2);
+        self.text_len += name.len() + value.len();
+        self.packed.reserve(name.len() + value.len() + 2);
         for text in [name, value] {
             let mut len = text.len();
             while len >= usize::from(MORE) {
-                self.0.push(char::from(MORE | (len.to_le_bytes()[0] % MORE)));
+                self.packed.push(char::from(MORE | (len.to_le_bytes()[0] % MORE)));
                 len /= usize::from(MORE);
             }
-            self.0.push(char::from(len.to_le_bytes()[0]));
-            self.0.push_str(text);
+            self.packed.push(char::from(len.to_le_bytes()[0]));
+            self.packed.push_str(text);
         }
     }
 

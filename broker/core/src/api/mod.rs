@@ -263,10 +263,9 @@ impl NewMessage {
     #[must_use]
     #[inline]
     pub fn headers_size(&self) -> usize {
-        let pairs: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let len = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let texts = [&self.content_type, &self.correlation_id, &self.key, &self.fairness_key];
-        pairs + texts.into_iter().map(len).sum::<usize>()
+        self.headers.text_len() + texts.into_iter().map(len).sum::<usize>()
     }
 }
 

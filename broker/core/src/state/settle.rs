@@ -139,7 +139,7 @@ impl Queue {
             let answer = self.settle(verb, id);
             let acts = matches!(answer, Settled::Done | Settled::Late);
             let end = self.end_of(id, verb);
-            let repeated = acts && !seen.insert(*id);
+            let repeated = acts && ids.len() > 1 && !seen.insert(*id);
             batch.answers.push(if repeated && end.is_some() { Settled::Already } else { answer });
             if !acts || repeated {
                 continue;

@@ -26,6 +26,7 @@ use crate::tree::CollectTree;
 use plimsoll::error::AppendError;
 use plimsoll::permit::{Decision, Permit, PermitError};
 use plimsoll::{Offset, WriteClass};
+use smallvec::SmallVec;
 use std::time::Duration;
 
 /// Room for the headers of a record with an idempotency key, so that they are encoded without growing.
@@ -501,7 +502,7 @@ fn admitted(
     if job.class != WriteClass::Publish && shard.journal.log().has_full_follower() {
         job.class = WriteClass::Publish;
     }
-    let mut lanes: Vec<(Band, Log, u64)> = Vec::with_capacity(1);
+    let mut lanes = SmallVec::<[(Band, Log, u64); 1]>::new();
     for at in 0..picks.len() {
         let message = &job.messages[picks[at].0];
         let (band, mut bytes) = (message.band(), message.size() + encoding_max(message));
