@@ -213,6 +213,30 @@ async fn the_scrub_ends_a_delayed_message_long_before_its_turn_and_frees_its_uni
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_scrub_ends_a_message_that_waits_for_a_retry_or_was_redriven() {
+    let mut scene = Scene::with(json!({}), |options| {
+        Journal::Never.set(&mut options.node);
+        options.scrub_period = Duration::from_secs(1);
+    })
+    .await;
+    scene.publish("a1 a222 a3").await;
+    scene.settle(Verb::NackAfter(Duration::from_secs(3_600)), &scene.take(3).await).await;
+    scene.clock.advance(Duration::from_secs(11));
+    Harm::Bit.strike_text(&scene.fs, "222");
+    for _ in 0..2 {
+        until_long("it is dead", async || damaged(&scene).await == [2]).await;
+        scene.broker.redrive(&scene.queue, None).await.unwrap();
+    }
+    until_long("it is dead again", async || damaged(&scene).await == [2]).await;
+    scene.pass(Duration::from_secs(3_601)).await;
+    scene.crash().await;
+    scene.pass(Duration::from_secs(3_601)).await;
+    assert_eq!((work(&scene).await, damaged(&scene).await), ("a1 a3".to_owned(), vec![2]));
+    let balance = scene.broker.balance(&scene.queue).await.unwrap();
+    assert_eq!((balance.held, balance.missing), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bit_in_a_last_commit_that_is_known_to_be_durable_costs_one_message() {
     let scene = Scene::with(json!({}), |options| Journal::Never.set(&mut options.node)).await;
     scene.publish_all(["a1", "a222", "a3", "a4"].map(of).to_vec()).await;

@@ -243,7 +243,9 @@ impl Logs {
             let payload = std::mem::take(&mut found.message.content.payload);
             out.put(found.place, found.message, &payload);
         }
-        for lost in read.lost {
+        // The loss of a damaged one was reported when its record was repaired.
+        let is_reported = |place| read.damaged.iter().any(|damaged| damaged.item.id.place == place);
+        for lost in read.lost.iter().filter(|lost| !is_reported(lost.place)) {
             out.note_lost(lost.place, lost.seq);
         }
         read.error.map_or(Ok(()), Err)

@@ -1,11 +1,12 @@
 //! A message without a good copy dies as soon as a read meets it.
 
 use super::pacing::allow_passing;
+use super::read::end_unreadable;
 use super::{Deliveries, Sink};
 use crate::api::QueueId;
 use crate::event::{DeadReason, Event};
 use crate::owner::shard::{Damaged, Mode, Shard};
-use crate::state::Queue;
+use crate::state::{Phase, Queue};
 
 /// For those that were never taken. One that has an entry dies when it is to be delivered again.
 pub(super) fn end_damaged(shard: &mut Shard<impl Sink>, queue: QueueId, damaged: &[Damaged]) {
@@ -33,13 +34,20 @@ impl Deliveries {
         queue: QueueId,
         damaged: Damaged,
     ) {
-        let is_due = |state: &Queue| {
-            state.settings().ordering_key.is_empty() && !state.was_taken(damaged.item.id.place)
+        let (item, place) = (damaged.item, damaged.item.id.place);
+        // A relocated message has a good copy.
+        let applies = |state: &&Queue| {
+            state.settings().ordering_key.is_empty() && state.relocated_at(place).is_none()
         };
-        if shard.state.queue(queue).is_some_and(is_due) {
-            let item = damaged.item;
-            end_damaged(shard, queue, &[damaged]);
-            self.forget_read(shard, queue, &[item]);
+        let Some(state) = shard.state.queue(queue).filter(applies) else { return };
+        match state.phase(place) {
+            Phase::Fresh => end_damaged(shard, queue, &[damaged]),
+            Phase::Ready(_) | Phase::Delayed if shard.mode == Mode::Running => {
+                let last = Vec::from_iter(state.last_delivery(place));
+                end_unreadable(shard, queue, last);
+            }
+            _ => return,
         }
+        self.forget_read(shard, queue, &[item]);
     }
 }
