@@ -13,11 +13,12 @@ mod serve;
 mod signals;
 mod storage;
 
+use plimsoll_broker_core::share::allocator::Allocator;
 use plimsoll_log::output;
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: plimsoll::pressure::CountingAllocator = plimsoll::pressure::CountingAllocator;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     #[cfg(all(feature = "scripts", target_os = "linux"))]

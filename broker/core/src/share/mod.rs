@@ -1,5 +1,6 @@
 //! The bounds that all tenants have in common. Each tenant gets three quarters of what the others leave, so none can use one up.
 
+pub mod allocator;
 mod follow_ups;
 mod memory;
 mod pool;

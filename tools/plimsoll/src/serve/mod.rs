@@ -23,6 +23,7 @@ use plimsoll::pressure::DiskReading;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
 use plimsoll_broker_core::broker::{Broker, BrokerOptions, ClusterOptions, StartError};
 use plimsoll_broker_core::event_loop::EventLoop;
+use plimsoll_broker_core::share::allocator::keep_blocks;
 use plimsoll_dashboard::Dashboard;
 use secrets::Secrets;
 use std::collections::BTreeSet;
@@ -149,7 +150,10 @@ impl Serve {
         let work =
             serve(settings, self.flags.clone(), signal, hangup, greeting, event_loop.clone());
         let served = match threads {
-            1 => event_loop.run(work),
+            1 => event_loop.run(async {
+                keep_blocks(1);
+                work.await
+            }),
             threads => on_threads(threads, work),
         };
         served.map_err(|error| Failure::io("run", "threads", &error))?
@@ -158,6 +162,8 @@ impl Serve {
 
 fn on_threads<T>(threads: usize, work: impl Future<Output = T>) -> io::Result<T> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Unlike the threads for blocking calls, only the workers park, and they last.
+    builder.on_thread_unpark(move || keep_blocks(threads));
     let runtime = builder.worker_threads(threads).enable_all().build()?;
     let done = runtime.block_on(work);
     runtime.shutdown_timeout(LAST_WAIT);
