@@ -8,7 +8,7 @@ use crate::exception::{
 };
 use crate::handshake::{self, Accepted};
 use crate::input::{Input, Io, SMALL_BODY};
-use crate::link::{Arriving, Link, PATIENCE, Shared, WAITING_MAX};
+use crate::link::{Arriving, CHANNELS_MIN, Link, PATIENCE, Shared, WAITING_MAX};
 use crate::output::Output;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::workers::Membership;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use plimsoll_broker_core::api::PAYLOAD_MAX;
 use plimsoll_broker_core::service::{BudgetPart, Error, ErrorKind, Hold, Purpose, Upload};
-use plimsoll_broker_core::share::Use;
+use plimsoll_broker_core::share::{Step, Use};
 use plimsoll_broker_core::tls::Certificate;
 use std::collections::BTreeMap;
 use std::io;
@@ -43,9 +43,8 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const COMMAND_SIZE: usize = 256;
 /// The most bytes of messages that have begun on the channels and are not complete, beside large bodies.
 const INCOMPLETE_MAX: usize = 8 << 20;
-/// About the memory of an idle channel, and how many a connection may always have.
+/// About the memory of an idle channel.
 const CHANNEL: u64 = 10 << 10;
-const CHANNELS_MIN: usize = 4;
 /// Reading also stops while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 8 << 20;
 
@@ -123,7 +122,7 @@ pub(crate) async fn serve(
     let mut input = Input::default();
     let (seat, evicted) = queues.service.connections().enter(accepted.client.ip());
     let refuse = |why: &str| shared.refusals.log(accepted.client, why);
-    let open = Box::pin(async {
+    let mut open = Box::pin(async {
         let mut io: Io = match tls {
             Some(tls) => {
                 let secured = tls.acceptor_without_alpn().accept(stream).await;
@@ -135,10 +134,11 @@ pub(crate) async fn serve(
         Some((io, opened))
     });
     let opened = tokio::select! {
-        opened = timeout(HANDSHAKE_MAX, open) => opened.map_err(|_| refuse("no login within 10 s")).ok().flatten(),
+        opened = timeout(HANDSHAKE_MAX, queues.service.memory_account().in_turns(Step::Read, open.as_mut())) => opened.map_err(|_| refuse("no login within 10 s")).ok().flatten(),
         Ok(()) = evicted => { refuse("the client has not logged in, and another connection needs its place"); None }
         () = queues.stopped() => None,
     };
+    drop(open);
     let Some((io, (caller, terms))) = opened else { return };
     let link = Arc::new(Link {
         worker: Membership::new(&caller, accepted.client.ip()),
@@ -360,6 +360,7 @@ impl Connection {
                     }
                 }
             }
+            self.link.queues.service.memory_account().turn(Step::Read).await;
         }
     }
 
@@ -507,11 +508,13 @@ impl Connection {
                 while self.tasks.try_join_next().is_some() {}
                 let (commands, inbox) = mpsc::channel(256);
                 let link = Arc::clone(&self.link);
+                // Allocated here, so that the heap has it when the next channel asks.
+                let mut run = Box::pin(channel::run(Arc::clone(&link), channel, inbox));
                 self.tasks.spawn(async move {
                     link.until_holding_off(false).await;
                     link.output
                         .send(|out| drop(wire::method(out, channel, wire::reply_to(id)).long(b"")));
-                    Box::pin(channel::run(link, channel, inbox)).await;
+                    memory.account().in_turns(Step::Serve, run.as_mut()).await;
                     drop(memory);
                 });
                 self.channels.insert(channel, (commands, Expected::Method));

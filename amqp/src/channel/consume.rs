@@ -9,7 +9,7 @@ use crate::envelope::Envelope;
 use crate::exception::{
     ACCESS_REFUSED, Exception, NOT_ALLOWED, PRECONDITION, RESOURCE_ERROR, is_no_queue, is_passing,
 };
-use crate::link::Link;
+use crate::link::{CHANNELS_MIN, Link};
 use crate::memory::{LEASE, Lent, Turn};
 use crate::nodes::Question;
 use crate::queues::{Place, REPLY_TO, Site};
@@ -291,7 +291,8 @@ impl Channel {
         } else if self.consumers.all.len() >= CONSUMERS_MAX {
             return Err(NOT_ALLOWED
                 .because(format_args!("a channel has at most {CONSUMERS_MAX} consumers")));
-        } else if !self.consumers.all.is_empty()
+        } else if (!self.consumers.all.is_empty()
+            || link.channels.load(Relaxed) > CHANNELS_MIN as u64)
             && !self.link.queues.service.memory_account().admits_connection(false)
         {
             return Err(RESOURCE_ERROR.because("the broker has no memory for another consumer"));

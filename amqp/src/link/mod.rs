@@ -32,6 +32,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// For so long the publishes of a client that has left go on waiting like others. Hanging up must be no quick way past level hard.
 const LEFT_WAIT: Duration = Duration::from_secs(10);
 
+/// A connection may have so many channels, and a consumer on each, however short memory is.
+pub(crate) const CHANNELS_MIN: usize = 4;
+
 /// Reading stops while so many bytes of commands wait.
 pub(crate) const WAITING_MAX: u32 = 1 << 20;
 

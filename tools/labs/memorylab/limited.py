@@ -8,10 +8,12 @@ import time
 import unittest
 from collections.abc import Iterable
 from contextlib import ExitStack, closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from control_group import MemoryGroup
-from testkit import NDJSON, Broker, Connection, Response, clear_environment, start_cluster, until
+from testkit import NDJSON, Broker, Connection, Response, clear_environment, make_certificate, start_cluster, until
 
 clear_environment()
 MIB = 1 << 20
@@ -22,9 +24,15 @@ PATIENCE = 180
 class Limited:
     """Default settings, except for larger receives, which save the test's own time."""
 
-    def __init__(self, case: unittest.TestCase, mebibytes: int, nodes: int = 1) -> None:
+    def __init__(self, case: unittest.TestCase, mebibytes: int, nodes: int = 1, has_tls: bool = False) -> None:
         self.limit, self.groups = mebibytes * MIB, list[MemoryGroup]()
         stack, program, flags = case.enterContext(ExitStack()), os.environ["PLIMSOLL"], ["--set=broker.receive_max=128"]
+        self.ca_file: str | None = None
+        if has_tls:
+            directory = Path(stack.enter_context(TemporaryDirectory()))
+            make_certificate(directory)
+            self.ca_file = str(directory / "ca.pem")
+            flags += [f"--tls-cert={directory}/cert.pem", f"--tls-key={directory}/key.pem"]
 
         def in_new_group(program: str) -> list[str]:
             self.groups.append(stack.enter_context(closing(MemoryGroup(mebibytes))))
@@ -36,6 +44,7 @@ class Limited:
             with socket.create_server(("127.0.0.1", 0)) as free:
                 self.amqp_port: int = free.getsockname()[1]
             broker = Broker(*in_new_group(program), flags=[*flags, "--amqp", f"127.0.0.1:{self.amqp_port}"])
+            broker.ca_file = self.ca_file
             self.nodes = [stack.enter_context(closing(broker))]
 
     @property

@@ -23,6 +23,7 @@ use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::reserve::Account;
 use crate::schedule::Budget;
+use crate::share::{Oversize, Use};
 use crate::task::{spawn, spawn_blocking};
 use crate::throttle::Grantor;
 use parking_lot::Mutex;
@@ -483,6 +484,7 @@ pub(super) async fn start(
             receipts: Receipts::new(format.receipt_key),
             time: time.clone(),
             blocking: Arc::new(Semaphore::new(BLOCKING)),
+            reads: memory.pool(Use::Workers, memory.limit() / 8, Oversize::Waits),
             in_flight: Arc::clone(&in_flight),
             in_flight_max: options.in_flight_max,
             snapshot_bytes: options.snapshot_bytes,

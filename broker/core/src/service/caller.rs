@@ -202,8 +202,7 @@ impl Caller {
         {
             return Ok(hold);
         }
-        let said = "no memory for this response: other clients are not reading theirs";
-        Err(self.conceal(Fault::Unavailable(said.into()).into()))
+        Err(self.conceal(Fault::Unavailable(super::sizes::NOT_READ.into()).into()))
     }
 
     /// Takes paths and the numbers of disks and memory out of an error, unless the token covers the whole broker. The operations do

@@ -64,6 +64,11 @@ impl Connections {
         self.memory.get_or_init(|| Arc::clone(account));
     }
 
+    /// None before there is a broker.
+    pub fn memory_account(&self) -> Option<&Arc<MemoryAccount>> {
+        self.memory.get()
+    }
+
     /// Whether there is no memory for another connection over HTTP.
     pub fn lack_memory(&self) -> bool {
         self.memory.get().is_some_and(|account| !account.admits_connection(true))

@@ -1,15 +1,44 @@
-//! What a protocol asks before it reads a payload.
+//! What a protocol asks before it reads a payload, or sends a response.
 
 use super::{Caller, Error, ErrorKind, LargeMemory, Service};
-use crate::api::FaultKind;
+use crate::api::{Fault, FaultKind};
 use crate::name::QueueName;
-use crate::share::MemoryAccount;
+use crate::share::{MemoryAccount, Use};
+use crate::task::guarded_bytes;
+use bytes::Bytes;
 use serde_json::json;
 use std::sync::Arc;
+
+/// It counts as a part of its connection.
+const SHORT_RESPONSE: usize = 4 << 10;
+pub(super) const NOT_READ: &str =
+    "no memory for this response: other clients are not reading theirs";
 
 impl Service {
     pub fn memory_account(&self) -> &Arc<MemoryAccount> {
         self.broker.memory_account()
+    }
+
+    /// Counts the response to a request that changes nothing as unread, until its last byte is dropped.
+    ///
+    /// # Errors
+    /// It is long, and memory is critical because of unread ones.
+    pub fn charge_response(&self, body: Bytes) -> Result<Bytes, Error> {
+        let account = self.memory_account();
+        if body.len() <= SHORT_RESPONSE {
+            return Ok(body);
+        } else if account.is_critical() && account.has_too_many_unread() {
+            return Err(Fault::Unavailable(NOT_READ.into()).into());
+        }
+        let charge = account.charge(Use::Deliveries, body.len() as u64);
+        Ok(guarded_bytes(body, charge))
+    }
+
+    /// Refuses a body of JSON for whose tree there is no memory.
+    pub fn check_json(&self, body: &[u8]) -> Result<(), Error> {
+        let why = "the broker has no memory to parse so many objects and values; send fewer, or try again later";
+        let admits = self.memory_account().admits_json(body);
+        admits.then_some(()).ok_or_else(|| Fault::Unavailable(why.into()).into())
     }
 
     pub const fn large_memory(&self) -> &LargeMemory {

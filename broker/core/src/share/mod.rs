@@ -9,7 +9,7 @@ mod tenancy;
 
 pub(crate) use follow_ups::{Backlog, Disks, Growth, JobRoom, QueueGrowth};
 pub(crate) use memory::{Balance, NO_MEMORY_FOR_QUEUES, StateBytes, short_of_memory};
-pub use memory::{Charge, MemoryAccount, Use};
+pub use memory::{Charge, MemoryAccount, Step, Turn, Use};
 pub use pool::{Oversize, Pool, Taken, Tenant};
 pub(crate) use stored::StoredBytes;
 pub(crate) use tenancy::{Sharer, Tenancy, Who};

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 pub type Tenant = Option<Arc<str>>;
 
 /// Nothing tells a pool that the account has room again, so its next waiter asks so often.
-pub(super) const ASK_EVERY: Duration = Duration::from_millis(25);
+const ASK_EVERY: Duration = Duration::from_millis(25);
 
 /// How an amount counts that is above a tenant's share. Everything fits in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

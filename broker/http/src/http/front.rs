@@ -22,7 +22,9 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, Version, request:
 use http_body_util::Either;
 use hyper::body::Incoming;
 use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::share::Step;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -77,13 +79,19 @@ impl Entry {
         Self { common: Arc::new(common), front: OnceLock::new(), opened: Notify::new() }
     }
 
-    /// While memory for connections is short, idle ones end early. Otherwise leaked ones would lock out workers and probes.
+    /// While memory for connections is short, idle ones end early. Otherwise leaked ones would lock out workers and probes. While it
+    /// is critical, so do those that do not read.
     pub(super) fn by_memory(&self, timers: &Timers) -> Timers {
-        let is_short =
-            |front: &Arc<Front>| front.service.memory_account().has_too_many_connections();
-        match self.front.get().is_some_and(is_short) {
-            true => Timers { idle: timers.idle.min(Duration::from_secs(1)), ..*timers },
-            false => *timers,
+        let Some(account) = self.service().map(|service| service.memory_account()) else {
+            return *timers;
+        };
+        let limit = |usual: Duration, is_short| {
+            if is_short { usual.min(Duration::from_secs(1)) } else { usual }
+        };
+        Timers {
+            idle: limit(timers.idle, account.has_too_many_connections()),
+            answer_idle: limit(timers.answer_idle, account.is_critical()),
+            ..*timers
         }
     }
 
@@ -157,12 +165,27 @@ impl Entry {
         let id = self.common.request_id();
         let (parts, body) = request.into_parts();
         let mut body = Sent::new(Either::Left(body));
-        let work = AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind();
-        let result = work.await.unwrap_or_else(|_| {
+        let result = {
+            let work = pin!(
+                AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind()
+            );
+            match self.service() {
+                Some(service) => service.memory_account().in_turns(Step::Serve, work).await,
+                None => work.await,
+            }
+        };
+        let result = result.unwrap_or_else(|_| {
             // Its message was told by the hook.
             let message = "internal error; the request may have taken effect";
             Err(Problem::new(Code::Internal, message))
         });
+        let result = match (result, self.service()) {
+            (Ok(answer), Some(service)) if parts.method.is_safe() => service
+                .charge_response(answer.body)
+                .map(|body| Answer { body, ..answer })
+                .map_err(|error| Problem { orderly: true, ..error.into() }),
+            (result, _) => result,
+        };
         let slow = matches!(&result, Err(problem) if problem.code == Code::BodyTooSlow);
         let orderly = matches!(&result, Err(problem) if problem.orderly);
         let mut answer = result.unwrap_or_else(|problem| failed(&problem, &id));
@@ -286,7 +309,6 @@ impl Entry {
         let token = named.token;
         let fields = &handlers::query(route, parts.uri.query().unwrap_or_default())?;
         let call = Call {
-            turn: None,
             front,
             peer,
             link,

@@ -5,7 +5,7 @@ use super::host;
 use super::options::Listen;
 use super::socket::Socket;
 use super::watch::Peer;
-use crate::service::Seat;
+use crate::service::{Connections, Seat};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::io;
@@ -42,8 +42,9 @@ impl Link {
         &self,
         stream: &Arc<TcpStream>,
         peer: &Arc<Peer>,
+        connections: &Arc<Connections>,
     ) -> io::Result<Box<dyn Io>> {
-        let socket = Socket::new(Arc::clone(stream), Arc::clone(peer));
+        let socket = Socket::new(Arc::clone(stream), Arc::clone(peer), Arc::clone(connections));
         let Some(tls) = &self.listen.tls else { return Ok(Box::new(socket)) };
         let mut first = [HANDSHAKE];
         stream.peek(&mut first).await?;

@@ -406,7 +406,7 @@ async fn connection(
     let timers = entry.common.timers;
     let opened = tokio::select! {
         biased;
-        opened = timeout(timers.header, link.open(&stream, &peer)) => opened,
+        opened = timeout(timers.header, link.open(&stream, &peer, &entry.common.connections)) => opened,
         () = entry.common.stopped() => return,
     };
     match opened.unwrap_or_else(|late| Err(late.into())) {

@@ -2,7 +2,9 @@
 //! done with it.
 
 use super::watch::Peer;
+use crate::service::Connections;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use plimsoll_broker_core::share::{Step, Turn};
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
@@ -17,11 +19,22 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Socket {
     stream: Arc<TcpStream>,
     peer: Arc<Peer>,
+    connections: Arc<Connections>,
+    turn: Turn,
 }
 
 impl Socket {
-    pub(super) fn new(stream: Arc<TcpStream>, peer: Arc<Peer>) -> Self {
-        Self { stream, peer }
+    pub(super) fn new(
+        stream: Arc<TcpStream>,
+        peer: Arc<Peer>,
+        connections: Arc<Connections>,
+    ) -> Self {
+        Self { stream, peer, connections, turn: Turn::default() }
+    }
+
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let account = self.connections.memory_account();
+        account.map_or(Poll::Ready(()), |account| self.turn.poll(account, Step::Read, cx))
     }
 }
 
@@ -32,12 +45,13 @@ fn end(stream: &TcpStream) -> io::Result<()> {
 
 impl AsyncRead for Socket {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(self.stream.poll_read_ready(cx))?;
+            ready!(self.poll_turn(cx));
             let mut got = None;
             let _ = self.stream.try_io(Interest::READABLE, || {
                 match got.insert(self.stream.try_read_buf(buf)) {

@@ -210,7 +210,7 @@ pub(crate) fn peek_dead(
     let (tell, durable) = tokio::sync::oneshot::channel();
     show(shard, dead.len(), (), tell);
     let completer = shard.completer();
-    let work = shard.block(move || {
+    let work = shard.read(move || {
         let mut shown = DeadMessages::default();
         let mut bytes = 0;
         let mut last = None;

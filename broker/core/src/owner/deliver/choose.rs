@@ -7,6 +7,7 @@ use crate::event::{Place, Stamp};
 use crate::name::ConsumerName;
 use crate::owner::shard::{Loaded, Runtime, Shard};
 use crate::state::{BandState, Next, Queue, UNKNOWN};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// What can be given to one receiver.
@@ -20,7 +21,7 @@ pub(super) enum Plan {
 
 /// A message that is delivered, with its delivery's number.
 pub(super) struct Chosen {
-    pub(super) loaded: Loaded,
+    pub(super) loaded: Arc<Loaded>,
     pub(super) attempt: u32,
     /// As it counts.
     pub(super) attempts: u32,
@@ -48,8 +49,6 @@ impl Choice {
         self.full = !self.chosen.is_empty() && self.bytes + one.loaded.bytes() > RECEIVE_BYTES_MAX;
         if !self.full {
             self.bytes += one.loaded.bytes();
-            // Most often there is one, and room for four is too large for the allocator's cache.
-            self.chosen.reserve_exact(usize::from(self.chosen.is_empty()));
             self.chosen.push(one);
         }
         !self.full
@@ -77,7 +76,7 @@ fn choose(
                 Some(loaded) if choice.unread.is_empty() => {
                     let (attempt, attempts) = (next.id.attempt, next.attempts);
                     let first_delivered_ms = next.first_delivered_ms;
-                    let loaded = loaded.clone();
+                    let loaded = Arc::new(loaded.clone());
                     if !choice.add(Chosen { loaded, attempt, attempts, first_delivered_ms }) {
                         break;
                     }
@@ -101,7 +100,7 @@ fn choose(
                         choice.over = Some(loaded.place);
                         return choice;
                     }
-                    let loaded = loaded.clone();
+                    let loaded = Arc::clone(loaded);
                     let (attempt, attempts) = (1, 1);
                     let one = Chosen { loaded, attempt, attempts, first_delivered_ms: None };
                     if !choice.add(one) {

@@ -9,6 +9,7 @@ use crate::api::{Declaration, Delivered, Delivery, Fault, NoMessages, QueueId, R
 use crate::event::{DeliveredItem, DeliveryId, Event};
 use crate::owner::command::{Credit, Deadline, Handoff, InTransit, Leased, Received, ReplyTo};
 use crate::owner::shard::{Loaded, Shard, Then, not_written, until_ms};
+use crate::share::Use;
 use crate::state::Queue;
 use crate::throttle::Tokens;
 use plimsoll::Offset;
@@ -129,7 +130,13 @@ impl Deliveries {
         let (mut large, mut has_headers) = (Vec::new(), false);
         for Chosen { loaded, attempt, attempts, first_delivered_ms } in chosen {
             let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
-            let Loaded { place, message, life, parts } = loaded;
+            // A first delivery takes it from there; one that was delivered before is not in it.
+            if let Some(lane) = runtime.lanes.get_mut(&loaded.place.band)
+                && lane.ahead.messages.front().is_some_and(|front| front.place == loaded.place)
+            {
+                lane.ahead.pop();
+            }
+            let Loaded { place, message, life, parts } = Arc::unwrap_or_clone(loaded);
             let id = DeliveryId { seq: message.seq, place, attempt };
             has_headers |= !message.content.headers.is_empty();
             if first_delivered_ms.is_none() {
@@ -153,12 +160,7 @@ impl Deliveries {
                 own.receivers.take_credit(&id, credit);
             }
             own.receivers.redeliveries.remove(&message.seq);
-            if let Some(lane) = runtime.lanes.get_mut(&place.band) {
-                // A first delivery takes it from there; one that was delivered before is not in it.
-                if lane.ahead.messages.front().is_some_and(|front| front.place == place) {
-                    lane.ahead.pop();
-                }
-            }
+
             delivered.push(Delivered {
                 receipt: shard.shared.receipts.issue(queue, &id),
                 attempts,
@@ -211,7 +213,11 @@ impl Deliveries {
             tokens,
             deadline: lead.filter(|_| is_throttled).map(|lead| Deadline::new(lead, &shard.time)),
         };
+        // They are unread while their leases are written, too.
+        let bytes = delivered.iter().map(|one| one.message.content.size()).sum();
+        let memory = shard.memory.account().charge(Use::Deliveries, bytes);
         let then: Then = Box::new(move |durable| {
+            drop(memory);
             let _ = answer.send(match durable {
                 // From here on the guard answers for them, also if nobody is there to take it.
                 Ok(_) => Ok(Received {

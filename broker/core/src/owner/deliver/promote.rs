@@ -106,7 +106,7 @@ impl Deliveries {
             return;
         }
         own.receivers.promoting = true;
-        let work = shard.block(move || {
+        let work = shard.read(move || {
             let look = |(band, from)| Some(find_keys(band, sources.log(band)?, from));
             let keys = looks.into_iter().filter_map(look).collect();
             Promoted { read: read_up_to(&sources, &places), keys }

@@ -6,7 +6,8 @@ use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
 use crate::owner::shard::{
-    Loaded, Read, ReadDone, Shard, Wanted, ahead_messages, read_range, read_up_to, wanted,
+    AHEAD_MIN, Loaded, Read, ReadDone, Shard, Wanted, ahead_messages, read_range, read_up_to,
+    wanted,
 };
 use crate::state::Phase;
 use plimsoll::Offset;
@@ -38,7 +39,7 @@ impl Deliveries {
         }
         own.receivers.reads_redeliveries = true;
         let fallback = Read::Again(places.clone());
-        let work = shard.block(move || read_up_to(&sources, &places));
+        let work = shard.read(move || read_up_to(&sources, &places));
         shard.spawn(async move { read_or_nothing(work.await, queue, fallback) });
     }
 
@@ -192,7 +193,7 @@ pub(super) fn read_ahead(shard: &mut Shard<impl Sink>, queue: QueueId, band: Ban
     lane.ahead.next.take_if(|_| lane.ahead.messages.is_empty());
     let from = lane.ahead.next.map_or(cursor, |next| next.max(cursor));
     lane.ahead.loading = true;
-    let work = shard.block(move || {
+    let work = shard.read(move || {
         let _ = planted!("slow_read");
         read_range(queue, &log, band, from, (ahead_messages(bytes), bytes))
     });
@@ -206,7 +207,9 @@ pub(super) fn read_on(shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) 
     let end = shard.state.queue(queue).and_then(|of| Some(of.band(band)?.end()));
     let bytes = shard.ahead_bytes();
     let Some(lane) = shard.lane(queue, band) else { return };
-    if lane.ahead.is_half_empty(bytes) && lane.ahead.next.is_some() && lane.ahead.next < end {
+    // With the smallest share, a single message may be far more than that.
+    let is_wanted = bytes != AHEAD_MIN && lane.ahead.is_half_empty(bytes);
+    if is_wanted && lane.ahead.next.is_some() && lane.ahead.next < end {
         read_ahead(shard, queue, band);
     }
 }

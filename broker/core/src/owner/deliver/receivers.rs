@@ -4,13 +4,14 @@ use super::prefetch::Windows;
 use super::share::Throughput;
 use super::suspects::Suspects;
 use super::{Deliveries, Sink};
-use crate::api::{Consumer, Declaration, Fault, QueueId, RECEIVE_MAX, Receive, Seq};
+use crate::api::{Consumer, Declaration, Fault, IdHasher, QueueId, RECEIVE_MAX, Receive, Seq};
 use crate::bounds;
-use crate::event::DeliveryId;
+use crate::event::{DeliveryId, Place};
 use crate::name::ConsumerName;
 use crate::owner::command::{Credit, Received, ReplyTo, TakenCredit};
 use crate::owner::shard::{Loaded, Shard};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::BuildHasherDefault;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,8 @@ pub(super) struct Receivers {
     last: Option<Duration>,
     /// The consumer that is about to ask again, and until when.
     expected: Option<(ConsumerName, Duration)>,
-    /// The deliveries in flight that went to streams.
-    on_credit: BTreeMap<DeliveryId, TakenCredit>,
+    /// The deliveries in flight that went to streams, by message and attempt.
+    on_credit: HashMap<(Seq, u32), (Place, TakenCredit), BuildHasherDefault<IdHasher>>,
     /// Redelivered messages that were read.
     pub(super) redeliveries: BTreeMap<Seq, Loaded>,
     /// Such messages are being read.
@@ -110,26 +111,38 @@ impl Receivers {
 
     /// A delivery goes to a stream.
     pub(super) fn take_credit(&mut self, id: &DeliveryId, credit: &Arc<Credit>) {
-        self.on_credit.insert(*id, credit.take());
+        self.on_credit.insert((id.seq, id.attempt), (id.place, credit.take()));
     }
 
     /// Deliveries were settled or undone: their streams may have others.
     pub(super) fn give_credit_back(&mut self, ids: &[DeliveryId]) {
-        let taken = ids.iter().filter_map(|id| self.on_credit.remove(id));
-        taken.for_each(TakenCredit::give_back);
+        self.end_credit(ids, TakenCredit::give_back);
+    }
+
+    fn end_credit(&mut self, ids: &[DeliveryId], end: fn(TakenCredit)) {
+        let taken = ids.iter().filter_map(|id| self.on_credit.remove(&(id.seq, id.attempt)));
+        taken.for_each(|(_, credit)| end(credit));
+        if self.on_credit.capacity() > 4 * self.on_credit.len() + 64 {
+            self.on_credit.shrink_to(2 * self.on_credit.len());
+        }
     }
 
     /// Which of these deliveries of a stream are in flight.
     pub(super) fn of_stream(&self, credit: &Arc<Credit>, numbers: &Range<u64>) -> Vec<DeliveryId> {
-        let found = self.on_credit.iter().filter(|(_, taken)| taken.is_among(credit, numbers));
-        found.map(|(id, _)| *id).collect()
+        let found = self.on_credit.iter().filter(|(_, (_, taken))| taken.is_among(credit, numbers));
+        let id = |(&(seq, attempt), &(place, _)): (&(Seq, u32), &(Place, _))| DeliveryId {
+            seq,
+            place,
+            attempt,
+        };
+        let mut ids = Vec::from_iter(found.map(id));
+        ids.sort_unstable();
+        ids
     }
 
     /// The leases of deliveries ran out: their streams end.
     pub(super) fn lose_credit(&mut self, ids: &[DeliveryId]) {
-        for id in ids {
-            self.on_credit.remove(id);
-        }
+        self.end_credit(ids, drop);
     }
 
     /// Remembers who asked; of too many, those that asked last the longest time ago are forgotten.
@@ -372,7 +385,7 @@ impl Deliveries {
         }
     }
 
-    /// Drops what was read ahead for nobody, and takes a queue from the ticks while they can do nothing for it.
+    /// Drops what was read ahead for nobody or without memory, and takes a queue from the ticks while they can do nothing for it.
     pub(crate) fn let_rest(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId, now: Duration) {
         let (Some(runtime), Some(own), Some(state)) =
             (shard.queues.get_mut(&queue), self.queues.get_mut(&queue), shard.state.queue(queue))
@@ -383,7 +396,7 @@ impl Deliveries {
             return;
         }
         let is_active = own.receivers.are_active(now);
-        if !is_active {
+        if !is_active || shard.memory.account().is_critical() {
             own.forget_reads(runtime);
         }
         // Nothing touches the queue when a throttle opens, memory is freed, a hold ends, or a read may be tried again.

@@ -105,7 +105,12 @@ impl Deliveries {
             bytes += loaded.bytes();
             let leased = Amount { messages: 1, bytes: loaded.message.content.size() };
             runtime.leased_staged = runtime.leased_staged.plus(leased);
-            chosen.push(Chosen { loaded, attempt: 1, attempts: 1, first_delivered_ms: None });
+            chosen.push(Chosen {
+                loaded: loaded.into(),
+                attempt: 1,
+                attempts: 1,
+                first_delivered_ms: None,
+            });
         }
         match chosen.is_empty() {
             true => Plan::Nothing(NoMessages::Empty),

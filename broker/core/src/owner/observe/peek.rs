@@ -37,7 +37,7 @@ pub(crate) fn peek(
     let now = shard.time.stamp();
     let unknown = shard.queues.get(&queue).and_then(Runtime::unknown);
     let completer = shard.completer();
-    let work = shard.block(move || {
+    let work = shard.read(move || {
         let mut messages = Vec::new();
         let mut bytes = 0;
         for (step, wanted) in steps {

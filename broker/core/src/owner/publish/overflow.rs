@@ -15,7 +15,7 @@ use crate::api::{Band, Fault, QueueId, Turn};
 use crate::bounds;
 use crate::event::{DeadReason, DeliveredItem, Event};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Amount, Loaded, Mode, Runtime, Shard};
+use crate::owner::shard::{Amount, Mode, Runtime, Shard};
 use std::collections::VecDeque;
 
 /// A band's ready messages from the oldest on, as far as memory knows them.
@@ -335,7 +335,7 @@ fn oldest_known(shard: &mut Shard<impl Sink>, queue: QueueId) -> Vec<Oldest> {
         let in_order = band.turn() == Turn::Arrival && (is_mixed || last.is_none());
         if let Some(lane) = runtime.lanes.get_mut(&band).filter(|_| in_order) {
             lane.ahead.skip_to(range.cursor());
-            let fresh = lane.ahead.messages.iter().map(Loaded::item);
+            let fresh = lane.ahead.messages.iter().map(|loaded| loaded.item());
             let fresh = fresh.filter(|item| !is_mixed || !state.was_taken(item.id.place));
             known.extend(fresh.take_while(|item| item.id.place.offset < range.end()));
             more &= lane.ahead.next.is_none_or(|next| next < range.end());

@@ -4,12 +4,14 @@ use super::{Shard, Sink};
 use crate::api::{Fault, QueueId, Seq};
 use crate::bounds;
 use crate::event::Place;
-use crate::share::{Balance, Charge, MemoryAccount, StateBytes, Use, short_of_memory};
+use crate::share::{Balance, Charge, MemoryAccount, StateBytes, Step, Use, short_of_memory};
 use crate::state::memory::ENTRY;
 use std::sync::Arc;
 
 /// However short memory is, a read takes this much, or one message.
-const AHEAD_MIN: usize = 8 << 10;
+pub(crate) const AHEAD_MIN: usize = 8 << 10;
+/// What a read counts as while it runs: the largest record.
+const READ: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Charges {
@@ -127,6 +129,21 @@ impl<D: Sink> Shard<D> {
         if let Some(state) = keeps {
             let mut room = 0..self.room_for_entries(queue, over.len());
             over.retain(|(_, place, _)| state.was_taken(*place) || room.next().is_some());
+        }
+    }
+
+    /// As [`Self::block`], for a read whose messages stay in memory. It waits for that memory.
+    pub(crate) fn read<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Option<T>> + Send + use<T, F, D> {
+        let (reads, work) = (Arc::clone(&self.shared.reads), self.block(work));
+        let account = Arc::clone(self.memory.account());
+        async move {
+            // A pool may always have a 128th of the limit.
+            let _memory = reads.take(&None, READ.min(account.limit() / 128)).await;
+            account.turn(Step::Read).await;
+            work.await
         }
     }
 

@@ -35,6 +35,7 @@ pub(super) use large::NEVER_LARGE;
 pub(crate) use large::{LargeMessages, check_room, check_size};
 pub use letters::{Exchange, Exchanges};
 pub(super) use logs::{append, append_copy, append_fault, confirmed_bytes, no_space};
+pub(super) use memory::AHEAD_MIN;
 pub(super) use pages::PagePin;
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{Lane, LaneState, Loaded, Runtime, ahead_messages};

@@ -13,7 +13,7 @@ use crate::message::{Life, Reference};
 use crate::owner::command::{Ends, Pin};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How many messages are read ahead with so many bytes. Even an empty one takes memory.
@@ -66,7 +66,8 @@ impl Loaded {
 /// Never delivered messages of one band, from its cursor on, as they were read or published.
 #[derive(Debug, Default)]
 pub(crate) struct Ahead {
-    pub(crate) messages: VecDeque<Loaded>,
+    /// Shared with a delivery from its choice until its lease.
+    pub(crate) messages: VecDeque<Arc<Loaded>>,
     pub(crate) bytes: usize,
     /// The first offset after what was read, over what cannot be delivered too.
     pub(crate) next: Option<Offset>,
@@ -78,10 +79,10 @@ impl Ahead {
     pub(crate) fn push(&mut self, loaded: Loaded) {
         self.bytes += loaded.bytes();
         self.next = Some(loaded.place.offset.plus(1));
-        self.messages.push_back(loaded);
+        self.messages.push_back(Arc::new(loaded));
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Loaded> {
+    pub(crate) fn pop(&mut self) -> Option<Arc<Loaded>> {
         let loaded = self.messages.pop_front()?;
         self.bytes -= loaded.bytes();
         Some(loaded)

@@ -264,6 +264,7 @@ pub(crate) fn read_range(
     (most, bytes_max): (usize, usize),
 ) -> ReadDone {
     let mut done = ReadDone::new(queue, Read::Ahead { band, from, next: from });
+    done.found.reserve(most.min(bytes_max / 1_024));
     let (mut next, mut bytes) = (from, 0);
     let mut after_message = from;
     let result = (|| -> Result<(), ReadError> {

@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub(crate) has_system_clock: bool,
     /// Blocking work on this device: a device that hangs must not take the threads of the others.
     pub(crate) blocking: Arc<Semaphore>,
+    /// The memory of its reads for clients.
+    pub(crate) reads: Arc<crate::share::Pool>,
     /// Messages in flight in all shards of all nodes, and the most that are allowed.
     pub(crate) in_flight: Arc<AtomicU64>,
     pub(crate) in_flight_max: u64,

@@ -3,18 +3,16 @@
 //! Charges are estimates, which reserve memory before it is used. The measured use counts wherever it is higher.
 
 mod balance;
+mod turns;
 
 pub(crate) use balance::{Balance, StateBytes};
+pub use turns::{Step, Turn};
 
-use super::pool::ASK_EVERY;
 use plimsoll::pressure::MemoryReading;
 use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 
 /// What memory is charged for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,10 +67,20 @@ const NAMES: [&str; Use::Deliveries as usize + 1] = [
 
 /// Shares are taken of at least this much, also if the limit is not known.
 const LIMIT_MIN: u64 = 32 << 20;
-/// The tree of a shorter body counts as a part of its connection.
-const SMALL_JSON: usize = 2 << 10;
+/// The most that an object and any other value take in a tree of `serde_json`, without their texts.
+const JSON_OBJECT: usize = 700;
+const JSON_VALUE: usize = 160;
+/// Under any limit, so much is left when memory becomes critical. The heap's count errs by some megabytes between two measurements.
+const LEFT_MIN: u64 = 10 << 20;
 /// Sums of shares of this cannot overflow.
 const UNLIMITED: u64 = 1 << 56;
+
+/// Memory is critical from one of so many parts of the limit above level hard.
+const CRITICAL_PARTS: u64 = 32;
+
+const fn hard_max(limit: u64) -> u64 {
+    limit - limit / CRITICAL_PARTS - LEFT_MIN
+}
 
 /// Gives the last measurement, and the heap's growth since then.
 struct Measured(Box<dyn Fn() -> u64 + Send + Sync>);
@@ -88,8 +96,10 @@ impl std::fmt::Debug for Measured {
 pub struct MemoryAccount {
     limit: u64,
     measured: Measured,
-    /// The turn of the one request that is parsed and served while no memory is free.
-    parsing: Arc<Semaphore>,
+    /// The last periodic reading of `measured`, and the lower of the last two. Growth beyond that may only have been counted.
+    last_reading: AtomicU64,
+    settled: AtomicU64,
+    turns: parking_lot::Mutex<turns::Turns>,
     charged: [AtomicU64; NAMES.len()],
     /// The sum of `charged`.
     total: AtomicU64,
@@ -97,7 +107,7 @@ pub struct MemoryAccount {
     uncharged: AtomicU64,
     /// The most that all uses but bodies have had since then.
     peak: AtomicU64,
-    /// The threshold of level hard.
+    /// The threshold of level hard, or less under a small limit.
     hard: AtomicU64,
     /// This node's state as the other nodes know it.
     reported: AtomicU64,
@@ -124,14 +134,21 @@ impl MemoryAccount {
         Self {
             limit,
             measured: Measured(Box::new(|| 0)),
-            parsing: Arc::new(Semaphore::new(1)),
+            last_reading: UNLIMITED.into(),
+            settled: UNLIMITED.into(),
+            turns: Default::default(),
             charged: Default::default(),
             total: 0.into(),
             uncharged: 0.into(),
             peak: 0.into(),
-            hard: (limit / 10 * 9).into(),
+            hard: (limit / 10 * 9).min(hard_max(limit)).into(),
             reported: u64::MAX.into(),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn measured_by(limit: u64, used: &'static AtomicU64) -> Self {
+        Self { measured: Measured(Box::new(|| used.load(Relaxed))), ..Self::new(limit) }
     }
 
     pub(crate) fn of(node: &Node) -> Self {
@@ -141,17 +158,28 @@ impl MemoryAccount {
         }
     }
 
-    /// Waits until a body of JSON may be parsed. Its tree can take a hundred times its length. While that much is not free, requests
-    /// take turns, so keep the result until the request ends.
-    pub async fn admit_json(&self, len: usize) -> Option<OwnedSemaphorePermit> {
-        let fits = || len <= SMALL_JSON || 100 * len as u64 <= self.balance().free();
-        let mut turn = pin!(Arc::clone(&self.parsing).acquire_owned());
-        while !fits() {
-            if let Ok(turn) = timeout(ASK_EVERY, &mut turn).await {
-                return turn.ok();
-            }
-        }
-        None
+    /// The last measurement, and the heap's growth since then.
+    #[inline]
+    fn measured(&self) -> u64 {
+        self.measured.0()
+    }
+
+    /// So little is left that work takes turns.
+    #[inline]
+    pub fn is_critical(&self) -> bool {
+        let used = self.measured();
+        // The heap's count lacks the gaps between blocks, which add up in a burst.
+        let gaps = used.saturating_sub(self.settled.load(Relaxed)) / 4;
+        used + gaps >= self.hard.load(Relaxed) + self.limit / CRITICAL_PARTS
+    }
+
+    /// Whether a body of JSON may be parsed into a tree, which can take a hundred times its length.
+    pub(crate) fn admits_json(&self, body: &[u8]) -> bool {
+        let count = |byte| memchr::memchr_iter(byte, body).count();
+        let tree =
+            JSON_OBJECT * count(b'{') + JSON_VALUE * (count(b',') + count(b'[')) + body.len();
+        // A patch is copied once.
+        2 * tree as u64 <= self.balance().free().max(self.limit / 64)
     }
 
     pub(crate) const fn limit(&self) -> u64 {
@@ -197,11 +225,12 @@ impl MemoryAccount {
     pub(crate) fn note_measured(&self, reading: &MemoryReading) {
         self.note_used(if reading.limit > 0 { reading.used } else { 0 });
         if reading.limit > 0 {
-            self.hard.store(reading.hard.min(UNLIMITED), Relaxed);
+            self.hard.store(reading.hard.min(hard_max(self.limit)), Relaxed);
         }
     }
 
     fn note_used(&self, bytes: u64) {
+        self.settled.store(self.last_reading.swap(bytes, Relaxed).min(bytes), Relaxed);
         self.uncharged.store(bytes.saturating_sub(self.charged_here()), Relaxed);
         self.peak.store(0, Relaxed);
     }
@@ -237,7 +266,7 @@ impl MemoryAccount {
         let (entries, queues) = (self.charged(Use::RemoteEntries), self.charged(Use::RemoteQueues));
         let used = self.total.load(Relaxed).saturating_add(self.uncharged.load(Relaxed));
         let lasting = used.saturating_sub(self.bodies());
-        let used = used.max(self.measured.0().saturating_add(entries + queues));
+        let used = used.max(self.measured().saturating_add(entries + queues));
         if lasting > self.peak.load(Relaxed) {
             self.peak.store(lasting, Relaxed);
         }
@@ -333,22 +362,21 @@ mod tests {
     use crate::share::Oversize;
 
     #[test]
-    fn growth_that_nobody_has_charged_counts_at_once_and_wide_json_then_takes_turns() {
-        use futures_util::FutureExt;
+    fn growth_that_nobody_has_charged_counts_at_once_and_wide_json_is_then_refused() {
         static USED: AtomicU64 = AtomicU64::new(0);
-        let account = MemoryAccount {
-            measured: Measured(Box::new(|| USED.load(Relaxed))),
-            ..MemoryAccount::new(128 << 20)
-        };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let _entered = runtime.enter();
-        let admit = |len| account.admit_json(len).now_or_never();
-        assert!(matches!(admit(200_000), Some(None)));
-        USED.store(100 << 20, Relaxed);
-        let turn = admit(200_000).flatten();
-        assert!(turn.is_some() && admit(200_000).is_none() && admit(1_000).is_some());
-        drop(turn);
-        assert!(admit(200_000).is_some());
+        let account = MemoryAccount::measured_by(64 << 20, &USED);
+        let [wide, long] = [r#"{"":0},"#, "a script"].map(|item| item.repeat(30_000).into_bytes());
+        assert!(!account.admits_json(&wide) && account.admits_json(&wide[..100_000]));
+        USED.store(53 << 20, Relaxed);
+        assert!(!account.admits_json(&wide[..100_000]) && account.admits_json(&long));
+        assert!(!account.is_critical());
+        USED.store(54 << 20, Relaxed);
+        assert!(account.is_critical());
+        USED.store(46 << 20, Relaxed);
+        for (reading, is_critical) in [(10, true), (46, true), (46, false)] {
+            account.note_used(reading << 20);
+            assert_eq!(account.is_critical(), is_critical, "a burst counts for more, for a while");
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ use super::wire::request;
 use crate::api::{Fault, Seq};
 use crate::json;
 use crate::name::QueueName;
-use crate::service::{Caller, Error, Hold};
+use crate::service::{Caller, Error, Hold, Operation};
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_ENCODING, IF_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -69,8 +69,6 @@ pub(super) struct Call<'a> {
     pub(super) schedule: Option<&'a str>,
     /// As `X-Request-Id` has it.
     pub(super) id: &'a str,
-    /// Its turn, if its body was parsed while no memory was free.
-    pub(super) turn: Option<tokio::sync::OwnedSemaphorePermit>,
 }
 
 /// The fields of a query that a route knows, each once.
@@ -172,7 +170,10 @@ impl Call<'_> {
     async fn bytes(&mut self) -> Result<Bytes, Problem> {
         self.check_body()?;
         let (bytes, _hold) = self.read(Takes::Json).await?;
-        self.turn = self.front.service.memory_account().admit_json(bytes.len()).await;
+        // What workers send is parsed without a tree.
+        if self.route.endpoint.operation != Operation::Consume {
+            self.front.service.check_json(&bytes)?;
+        }
         Ok(bytes)
     }
 

@@ -163,7 +163,6 @@ async fn to_one_queue(call: &mut Call<'_>, bill: &Bill) -> Given {
     };
     let caller = call.caller;
     let call = &mut Call {
-        turn: None,
         caller: job.as_deref().unwrap_or(caller),
         body: call.body,
         queue: None,

@@ -81,7 +81,12 @@ impl Scheduler {
             {
                 bytes += loaded.bytes();
                 batch.tokens.add(batch.chosen.len(), tokens);
-                batch.chosen.push(Chosen { loaded, attempt, attempts, first_delivered_ms });
+                batch.chosen.push(Chosen {
+                    loaded: loaded.into(),
+                    attempt,
+                    attempts,
+                    first_delivered_ms,
+                });
             } else {
                 self.note_expiry(&loaded);
             }

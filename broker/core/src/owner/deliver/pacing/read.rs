@@ -235,7 +235,7 @@ pub(super) fn start_read(
     queue: QueueId,
     read: impl FnOnce() -> Read + Send + 'static,
 ) {
-    let work = shard.block(read);
+    let work = shard.read(read);
     shard.spawn(async move {
         let read = work.await.unwrap_or(Read::Failed);
         // Otherwise the scans of a few queues keep the runtime so busy that it seldom looks at its sockets.

@@ -186,6 +186,7 @@ impl Session {
 
     /// As the HTTP request that it stands for. So all its checks apply.
     async fn open_stream(&self, body: Bytes, id: &str) -> super::Given {
+        self.front.service.check_json(&body)?;
         let mut fields: Map<String, Value> = request::read(&{ body })?;
         let Some(Value::String(queue)) = fields.remove("queue") else {
             return Err(Problem::invalid("expected the name of a queue in the field queue"));
