@@ -1,12 +1,10 @@
 //! A message as AMQP sees it, and as the broker stores it. Pure.
 //!
-//! Exchange, routing key and properties are kept in one header, so they go wherever the message goes. Headers with a text or a
-//! number are also copied into plain ones, for throttles, scripts, searches and HTTP.
+//! Exchange, routing key and properties are kept with the headers, so they go wherever the message goes. Headers with a text or a
+//! number are also plain ones, for throttles, scripts, searches and HTTP. A record has each text once.
 
 use crate::exception::{Exception, PRECONDITION};
-use crate::wire::{self, Properties, Property, Reader, Table, Value};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use crate::wire::{self, Field, Properties, Property, Reader, Table};
 use bytes::Bytes;
 use plimsoll_broker_core::api::{
     Band, ENVELOPE_HEADER, HEADERS_MAX, Headers, LARGE_ENVELOPE_MAX, NewMessage, TTL_MAX_MS,
@@ -16,7 +14,7 @@ use std::borrow::Cow;
 /// A time to live of 0 is for a consumer that waits already. The message has to last until it is stored and handed over.
 const TTL_OF_ZERO_MS: u64 = 100;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Envelope {
     pub(crate) exchange: String,
     pub(crate) key: String,
@@ -36,17 +34,15 @@ pub(crate) fn has_zero_ttl(message: &NewMessage) -> bool {
 impl Envelope {
     /// The envelope of a stored message. One from another protocol looks as if it was published to `queue` directly.
     pub(crate) fn of(message: &NewMessage, queue: &str) -> Self {
-        message.headers.get(ENVELOPE_HEADER).and_then(Self::decode).unwrap_or_else(|| {
+        message.headers.envelope().and_then(Self::decode).unwrap_or_else(|| {
             let mut properties = Properties::default();
             let headers = message.headers.iter().filter(|(name, _)| name.len() <= 255);
-            let headers = headers.map(|(name, text)| (name.to_owned().into(), Value::text(text)));
-            properties.headers = Some(Table(headers.collect()));
+            properties.headers = Some(Table::of_texts(headers));
             for (property, text) in [
                 (Property::ContentType, &message.content_type),
                 (Property::CorrelationId, &message.correlation_id),
             ] {
-                properties
-                    .set(property, text.as_deref().map(str::as_bytes).filter(|of| of.len() <= 255));
+                properties.set(property, text.as_deref().map(str::as_bytes));
             }
             properties.set(Property::DeliveryMode, Some(&[2]));
             properties.set(Property::Priority, Some(&[message.priority.priority()]));
@@ -55,8 +51,8 @@ impl Envelope {
     }
 
     /// Anybody may set the header over HTTP, so nothing in it is trusted.
-    fn decode(text: &str) -> Option<Self> {
-        let mut from = Reader(STANDARD.decode(text).ok()?.into());
+    fn decode(bytes: Bytes) -> Option<Self> {
+        let mut from = Reader(bytes);
         let (exchange, key) = (from.text().ok()?, from.text().ok()?);
         let mut envelope = Self { exchange, key, properties: Properties::parse(from.0).ok()? };
         envelope.take_keys("BCC");
@@ -64,7 +60,7 @@ impl Envelope {
     }
 
     fn listed(&self, header: &str) -> impl Iterator<Item = String> {
-        let list = self.properties.header(header).and_then(Value::as_array).unwrap_or_default();
+        let list = self.properties.header(header).and_then(Field::as_array).unwrap_or_default();
         list.into_iter()
             .filter_map(|key| Some(key.as_text()?.to_owned()))
             .filter(|key| key.len() <= 255)
@@ -80,7 +76,7 @@ impl Envelope {
     /// What its header `x-delay` asks of a delayed exchange.
     pub(crate) fn delay_ms(&self) -> Result<u64, Exception> {
         let Some(value) =
-            self.properties.header("x-delay").map(Value::json).filter(|of| !of.is_null())
+            self.properties.header("x-delay").map(Field::json).filter(|of| !of.is_null())
         else {
             return Ok(0);
         };
@@ -125,22 +121,20 @@ impl Envelope {
             ..NewMessage::default()
         };
         let mut room = HEADERS_MAX.saturating_sub(ENVELOPE_HEADER.len() + message.headers_size());
-        for (name, value) in properties.headers.iter().flat_map(|table| &table.0) {
-            let text = value
-                .as_text()
-                .map(Cow::from)
-                .or_else(|| Some(value.as_number()?.to_string().into()));
-            let name = std::str::from_utf8(name)
-                .ok()
-                .filter(|name| !name.is_empty() && !name.starts_with(ENVELOPE_HEADER));
-            if let Some((name, text)) = name.zip(text)
+        message.headers.reserve(properties.usual_len().min(room));
+        for (name, value) in properties.headers.iter().flat_map(Table::fields) {
+            let number = || Some(value.as_number()?.to_string().into());
+            if let Some(text) = value.as_text().map(Cow::from).or_else(number)
+                && let Ok(name) = std::str::from_utf8(name)
+                && !name.is_empty()
+                && !name.starts_with(ENVELOPE_HEADER)
                 && let Some(left) = room.checked_sub(name.len() + text.len())
             {
                 room = left;
                 message.headers.push(name, &text);
             }
         }
-        let mut bytes = Vec::with_capacity(512);
+        let mut bytes = Vec::with_capacity(2 + exchange.len() + key.len() + properties.usual_len());
         wire::put_short(&mut bytes, exchange);
         wire::put_short(&mut bytes, key);
         properties.encode(&mut bytes);
@@ -151,13 +145,13 @@ impl Envelope {
             );
             return Err(PRECONDITION.because(why));
         }
-        message.headers.push(ENVELOPE_HEADER, &STANDARD.encode(bytes));
+        message.headers.push_envelope(&bytes);
         Ok(message)
     }
 
     /// Appends the content header for a body of this length.
     pub(crate) fn write(&self, out: &mut Vec<u8>, channel: u16, len: usize) {
-        let mut properties = Vec::with_capacity(512);
+        let mut properties = Vec::with_capacity(self.properties.usual_len());
         self.properties.encode(&mut properties);
         wire::put_header(out, channel, &properties, len);
     }

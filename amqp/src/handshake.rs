@@ -7,7 +7,7 @@ use crate::exception::{
 use crate::input::{Input, Io};
 use crate::link::{Shared, Terms};
 use crate::vhost;
-use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
+use crate::wire::{self, Field, Frame, Id, Kind, Method, Request, Table, Value};
 use bytes::Bytes;
 use plimsoll_broker_core::service::{Address, Caller, Counted, Credentials, Seat, Service};
 use std::io;
@@ -120,7 +120,7 @@ async fn negotiate(
     }
     send(io, |out| {
         let start = wire::method(out, 0, wire::CONNECTION_START).raw(&[0, 9]);
-        start.long(&server_properties().encode()).long(b"PLAIN AMQPLAIN").long(b"en_US");
+        start.long(server_properties().bytes()).long(b"PLAIN AMQPLAIN").long(b"en_US");
     })
     .await?;
 
@@ -157,7 +157,7 @@ async fn negotiate(
 
     let Request { id, method, .. } = next(io, input).await?;
     let Method::Open { vhost } = method else { return Err(out_of_turn(id)) };
-    let capabilities = properties.get("capabilities").and_then(Value::as_table).unwrap_or_default();
+    let capabilities = properties.get("capabilities").and_then(Field::as_table).unwrap_or_default();
     let takes = |name| capabilities.get(name).is_some_and(|value| value.json() == true);
     let name = ["connection_name", "product"].iter().find_map(|of| properties.get(of)?.as_text());
     let terms = Terms {
@@ -171,7 +171,7 @@ async fn negotiate(
         heartbeat: (heartbeat > 0).then(|| Duration::from_secs(heartbeat.into())),
         takes_blocked: takes("connection.blocked"),
         takes_cancel: takes("consumer_cancel_notify"),
-        may_be_celery: properties.get("product").and_then(Value::as_text) == Some(celery::LIBRARY),
+        may_be_celery: properties.get("product").and_then(Field::as_text) == Some(celery::LIBRARY),
     };
     seat.leave_as(&caller, false).map_err(|error| Refused::With(FORCED.because(error), id))?;
     send(io, |out| drop(wire::method(out, 0, wire::reply_to(id)).short(""))).await?;

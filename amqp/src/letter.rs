@@ -3,10 +3,8 @@
 use crate::arguments::Asked;
 use crate::envelope::Envelope;
 use crate::queues::{Queues, Site, Target};
-use crate::wire::{Property, Table, Value};
-use plimsoll_broker_core::api::{
-    DeadMessage, DeadReason, ENVELOPE_HEADER, NewMessage, PREFIX_HEADER,
-};
+use crate::wire::{Field, Property, Table, Value};
+use plimsoll_broker_core::api::{DeadMessage, DeadReason, NewMessage, PREFIX_HEADER};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::QueueFlags;
 use std::sync::Arc;
@@ -52,9 +50,9 @@ pub(crate) fn letter(
     let short = |name: &QueueName| {
         name.as_str().strip_prefix(&flags.prefix).unwrap_or(name.as_str()).to_owned()
     };
-    let find = |name| original.headers.get(name);
     // Only beside an envelope has the service noted the publisher's prefix.
-    let header = |name| find(ENVELOPE_HEADER).and(find(name)).unwrap_or_default();
+    let noted = Some(&original.headers).filter(|headers| headers.has_envelope());
+    let header = |name| noted.and_then(|headers| headers.get(name)).unwrap_or_default();
     let (exchange, key) =
         Asked(flags).dead_letters().ok_or("the queue has no dead-letter exchange")?;
     let (mut envelope, own) =
@@ -127,8 +125,8 @@ fn note_death(
         DeadReason::Unreadable => return None,
     };
     let (keys, properties) = (envelope.keys(), &mut envelope.properties);
-    let earlier = properties.header("x-death").and_then(Value::as_array).unwrap_or_default();
-    let earlier = Vec::from_iter(earlier.iter().filter_map(Value::as_table));
+    let earlier = properties.header("x-death").and_then(Field::as_array).unwrap_or_default();
+    let earlier = Vec::from_iter(earlier.into_iter().filter_map(Field::as_table));
     let is_same = |death: &Table| {
         text(death, "queue") == Some(queue) && text(death, "reason") == Some(reason)
     };

@@ -21,6 +21,18 @@ class Messages(Case):
         method, got, body = self.channel().basic_get("a")
         self.assertEqual((method.routing_key, method.redelivered, vars(got), body), ("a", False, vars(sent), b""))
 
+    def test_headers_are_stored_once_and_can_be_published_again_over_http(self):
+        channel, sent = self.channel("a", "b"), BasicProperties(headers={"task": "shop.tasks.send_mail", "retries": 0, "eta": None})
+        channel.basic_publish("", "a", b"", sent)
+        self.restart()
+        [message] = self.broker.ask("POST", "queue/a/receive")["messages"]
+        stored = b"".join(file.read_bytes() for file in (self.broker.directory / "data").rglob("*.seg"))
+        self.assertIn(b"shop.tasks.send_mail", stored)
+        self.assertNotIn(message["headers"]["plimsoll-amqp"].encode(), stored)
+        self.assertNotIn(b"S\0\0\0\x14shop.tasks.send_mail", stored)
+        self.broker.send("POST /api/v1/queue/b/messages", {"payload": "", "headers": message["headers"]}, NDJSON).expect_success()
+        self.assertEqual(vars(self.channel().basic_get("b")[1]), vars(sent))
+
     def test_a_message_passes_between_the_protocols(self):
         self.broker.ask("PUT", "queue/a")
         channel = self.channel("a")

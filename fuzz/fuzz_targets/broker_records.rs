@@ -100,8 +100,9 @@ fn check_headers(headers: &[u8]) {
     assert_eq!(key, Ok(stored.content.key.as_deref()), "the key is read in two ways");
     let mut again = Vec::new();
     message::encode_headers(&found, &stored.content, &mut again);
-    // What is skipped stands behind all else.
-    assert!(headers.starts_with(&again), "a message that the encoder would not write");
+    // What is skipped stands behind all else. An envelope may leave out other texts than the encoder would.
+    let is_same = headers.starts_with(&again) || stored.content.headers.has_envelope();
+    assert!(is_same, "a message that the encoder would not write");
     let unclassified = message::Properties::of(headers).map(message::Properties::is_unclassified);
     assert_eq!(unclassified, Ok(stored.content.attributes.is_unclassified()));
     message::put_attributes(&stored.content.attributes, &mut again);

@@ -9,7 +9,7 @@ use crate::link::{Link, Shared};
 use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
-use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
+use crate::wire::{Bind, DeclareExchange, DeclareQueue, Field, Value};
 use plimsoll_broker_core::api::{FaultKind, Ignored, Letters, Overflow};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
@@ -30,7 +30,7 @@ fn reserved(name: &str) -> Exception {
 /// The kind of an exchange, and whether it delays.
 fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
     let is_delayed = declare.kind == "x-delayed-message";
-    let inner = declare.arguments.get("x-delayed-type").and_then(Value::as_text);
+    let inner = declare.arguments.get("x-delayed-type").and_then(Field::as_text);
     let name = if is_delayed { inner.unwrap_or_default() } else { &declare.kind };
     let kind = serde_json::from_value(name.into()).map_err(|_| match is_delayed {
         true => PRECONDITION.because("x-delayed-type: expected direct, fanout, topic or headers"),
@@ -94,7 +94,7 @@ impl Channel {
             .arguments
             .get("alternate-exchange")
             .filter(|of| !of.json().is_null())
-            .map(Value::as_text)
+            .map(Field::as_text)
         {
             Some(None | Some("")) => return Err(PRECONDITION.because(
                 "alternate-exchange: expected the name of an exchange other than the default one",

@@ -30,9 +30,8 @@ pub(super) struct Transaction {
 
 /// About the memory that a publish takes until it is stored.
 fn size(Routed { message, targets }: &Routed) -> u64 {
-    let headers = message.headers.iter().map(|(name, value)| 2 * (name.len() + value.len()) + 128);
-    let targets = targets.iter().map(|of| of.queue.as_str().len() + 64);
-    (message.payload.len() + headers.chain(targets).sum::<usize>() + 512) as u64
+    let targets: usize = targets.iter().map(|of| of.queue.as_str().len() + 64).sum();
+    message.size() + (message.headers.packed_len() + targets + 512) as u64
 }
 
 async fn take_memory(link: &Link, bytes: u64) -> Taken {

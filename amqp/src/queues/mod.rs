@@ -8,7 +8,7 @@ use crate::exception::{Exception, PRECONDITION, no_exchange};
 use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
 use crate::nodes::{Nodes, Usage};
-use crate::wire::Value;
+use crate::wire::Field;
 use parking_lot::Mutex;
 use plimsoll_broker_core::api::{Band, Feature, NewMessage};
 use plimsoll_broker_core::name::QueueName;
@@ -407,7 +407,7 @@ impl Queues {
                 let found = full(&envelope.exchange)
                     .and_then(|name| Some((topology.exchange(&name)?, name)));
                 let (exchange, name) = found.ok_or_else(|| no_exchange(&envelope.exchange))?;
-                let header = |name: &str| envelope.properties.header(name).map(Value::json);
+                let header = |name: &str| envelope.properties.header(name).map(Field::json);
                 (
                     topology.route_with_delays(&name, &Route { keys: &keys, header: &header }),
                     Some(exchange),

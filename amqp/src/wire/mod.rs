@@ -8,6 +8,7 @@ mod tests;
 
 pub use methods::*;
 pub(crate) use properties::{Properties, Property};
+pub(crate) use table::Field;
 pub use table::{Table, Value};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -18,6 +19,7 @@ pub(crate) const OVERHEAD: usize = 8;
 const END: u8 = 0xce;
 const PART_MIN: usize = 4 << 10;
 const BASIC: u16 = 60;
+const SHORT: Malformed = Malformed("a field is longer than its frame");
 
 /// Bytes that break the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,8 +91,11 @@ pub struct Reader(pub Bytes);
 
 impl Reader {
     pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, Malformed> {
-        let short = Malformed("a field is longer than its frame");
-        (len <= self.0.len()).then(|| self.0.split_to(len)).ok_or(short)
+        (len <= self.0.len()).then(|| self.0.split_to(len)).ok_or(SHORT)
+    }
+
+    fn skip(&mut self, len: usize) -> Result<(), Malformed> {
+        (len <= self.0.len()).then(|| self.0.advance(len)).ok_or(SHORT)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {

@@ -1,8 +1,8 @@
 use super::*;
 use serde_json::json;
 
-fn one(value: &[u8]) -> Result<Value, Malformed> {
-    Table::parse([b"\x01a", value].concat().into()).map(|mut table| table.0.remove(0).1)
+fn one(value: &[u8]) -> Option<Field<'static>> {
+    Box::leak(Box::new(Table::parse([b"\x01a", value].concat().into()).ok()?)).get("a")
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn numbers_are_equal_by_value() {
 fn nesting_is_bounded() {
     let nested = |depth| {
         let value = (1..depth).fold(Value::truth(), |inner, _| Value::array([inner]));
-        Table::parse(Table::of([("a", value)]).encode().into())
+        Table::parse(Table::of([("a", value)]).bytes().to_vec().into())
     };
     assert!(nested(32).is_ok());
     assert!(nested(33).unwrap_err().0.contains("32 deep"));

@@ -101,7 +101,7 @@ pub(crate) fn of_member(name: &str, value: &str) -> Option<Seq> {
 }
 
 pub(crate) fn has_role(message: &NewMessage) -> bool {
-    message.headers.iter().any(|(name, _)| is_role(name))
+    [FOLLOWER, MEMBER, RETURNED].iter().any(|name| message.headers.contains(name))
 }
 
 pub(crate) fn is_role(name: &str) -> bool {
@@ -199,7 +199,7 @@ pub(crate) fn is_named_job(message: &NewMessage) -> bool {
 /// a named job has the same in each delivery.
 pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName, has_groups: bool) {
     let StoredMessage { seq, published_ms, content } = message;
-    if has_groups || is_named_job(content) && header(content, super::ENVELOPE_HEADER).is_none() {
+    if has_groups || is_named_job(content) && !content.headers.has_envelope() {
         let published_ms = if is_named_job(content) { *published_ms } else { 0 };
         add_once(content, FIRST_ID, format!("{seq}:{}:{published_ms}", queue.as_str()));
     }

@@ -44,6 +44,7 @@ pub use dead::{DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Lett
 pub use fault::{Fault, FaultKind, Full};
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
+pub(crate) use headers::base64_len;
 pub use headers::{Headers, HeadersIter};
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
@@ -264,8 +265,17 @@ impl NewMessage {
     #[inline]
     pub fn headers_size(&self) -> usize {
         let len = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-        let texts = [&self.content_type, &self.correlation_id, &self.key, &self.fairness_key];
-        self.headers.text_len() + texts.into_iter().map(len).sum::<usize>()
+        let keys = len(&self.key) + len(&self.fairness_key);
+        self.headers.text_len() + len(&self.content_type) + len(&self.correlation_id) + keys
+    }
+
+    /// Makes it ready for its record. An envelope stays text for nodes of cluster format 3, and where the hash of an idempotency key
+    /// covers it.
+    #[inline]
+    pub(crate) fn store_envelope(&mut self, may_have_format_3: bool) {
+        if self.headers.has_envelope() {
+            self.headers.store_envelope(may_have_format_3 || self.key.is_some());
+        }
     }
 }
 

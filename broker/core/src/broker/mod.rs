@@ -468,7 +468,10 @@ impl Broker {
         self.inner.owners.check_running()?;
         let id = listed.id;
         // Here, because many threads can do this at once, and a shard has one task.
-        let hash = |of: &NewMessage| of.key.as_ref().map_or(0, |_| self.inner.digests.content(of));
+        let content =
+            if self.may_have_format_3() { Digests::content } else { Digests::quick_content };
+        let hash =
+            |of: &NewMessage| of.key.as_ref().map_or(0, |_| content(&self.inner.digests, of));
         let hashes = match messages.iter().any(|of| self.is_large_message(of)) {
             true => self.hash_large(&messages).await,
             false => messages.iter().map(hash).collect(),

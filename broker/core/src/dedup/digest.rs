@@ -1,9 +1,10 @@
-//! Keyed hashes of what publishers send: of a fixed size whatever they send, and not theirs to make equal.
+//! Keyed hashes of what publishers send, of a fixed size whatever they send. Nobody can make those of two keys equal.
 
-use crate::api::{NewMessage, QueueId};
+use crate::api::{NewMessage, PAYLOAD_CEILING, QueueId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::hash::Hasher;
 use std::num::NonZeroU16;
+use twox_hash::XxHash3_64;
 
 /// What is hashed begins with these, so that no two uses of the key meet.
 const KEY: &[u8; 8] = b"idemkey1";
@@ -36,11 +37,13 @@ impl Publisher {
 pub struct Key<'a> {
     pub(crate) text: &'a str,
     pub(crate) publisher: Publisher,
+    /// What [`Digests::key`] gives, if that is known.
+    pub(crate) hash: Option<u128>,
 }
 
 impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Key<'a> {
     fn from(text: &'a T) -> Self {
-        Self { text: text.as_ref(), publisher: Publisher::NONE }
+        Self { text: text.as_ref(), publisher: Publisher::NONE, hash: None }
     }
 }
 
@@ -48,6 +51,7 @@ impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Key<'a> {
 #[derive(Clone, Copy)]
 pub struct Digests {
     hasher: SipHasher24,
+    seed: u64,
 }
 
 impl std::fmt::Debug for Digests {
@@ -60,7 +64,8 @@ impl Digests {
     /// With this secret of the broker, which stays the same for as long as entries are stored.
     #[must_use]
     pub fn new(key: [u8; 16]) -> Self {
-        Self { hasher: SipHasher24::new_with_key(&key) }
+        let hasher = SipHasher24::new_with_key(&key);
+        Self { hasher, seed: hasher.hash(CONTENT).h1 }
     }
 
     /// Of a queue's idempotency key.
@@ -81,7 +86,8 @@ impl Digests {
     }
 
     pub(crate) fn key_of<'a>(&self, message: &'a NewMessage) -> Option<Key<'a>> {
-        Some(Key { text: message.key.as_deref()?, publisher: self.publisher(message.owner()) })
+        let text = message.key.as_deref()?;
+        Some(Key { publisher: self.publisher(message.owner()), ..text.into() })
     }
 
     /// Of what two publishes with the same key must have in common: payload, headers in their order, content type. Not the
@@ -91,33 +97,43 @@ impl Digests {
         self.content_without(message, is_trace)
     }
 
-    /// What earlier versions store, if that differs.
-    pub(crate) fn content_with_trace(&self, message: &NewMessage) -> Option<u64> {
-        let differs = message.headers.iter().any(|(name, _)| is_trace(name));
-        // They store nothing larger.
-        (differs && message.payload.len() < 1 << 20)
-            .then(|| self.content_without(message, |_| false))
+    /// A quicker hash of the same, which nodes of cluster format 3 do not know. Who could make two contents equal would only have a
+    /// message with a repeated key taken for a duplicate.
+    pub(crate) fn quick_content(&self, message: &NewMessage) -> u64 {
+        if message.payload.len() > PAYLOAD_CEILING {
+            return self.content(message);
+        }
+        let mut hash = self.seed;
+        each_part(message, is_trace, |part| hash = XxHash3_64::oneshot_with_seed(hash, part));
+        hash
+    }
+
+    /// Each hash that an entry of this content may have. A large payload has only one, which takes too long to compute twice.
+    pub(crate) fn all_contents(&self, message: &NewMessage) -> Option<[u64; 3]> {
+        let with_trace = || self.content_without(message, |_| false);
+        (message.payload.len() < 1 << 20)
+            .then(|| [self.quick_content(message), self.content(message), with_trace()])
     }
 
     fn content_without(&self, message: &NewMessage, is_left_out: fn(&str) -> bool) -> u64 {
         let mut hasher = self.hasher;
         hasher.write(CONTENT);
         // Every part with its length before it, so that no two messages are the same bytes.
-        let mut part = |bytes: &[u8]| {
-            hasher.write(&(bytes.len() as u64).to_le_bytes());
-            hasher.write(bytes);
-        };
-        match &message.content_type {
-            Some(text) => part(text.as_bytes()),
-            None => part(&[]),
-        }
-        let headers = message.headers.iter().filter(|(name, _)| !is_left_out(name));
-        part(&(headers.clone().count() as u64).to_le_bytes());
-        for (name, value) in headers {
-            part(name.as_bytes());
-            part(value.as_bytes());
-        }
-        part(&message.payload);
+        each_part(message, is_left_out, |part| {
+            hasher.write(&(part.len() as u64).to_le_bytes());
+            hasher.write(part);
+        });
         hasher.finish128().h1
     }
+}
+
+fn each_part(message: &NewMessage, is_left_out: fn(&str) -> bool, mut take: impl FnMut(&[u8])) {
+    take(message.content_type.as_deref().unwrap_or_default().as_bytes());
+    let headers = message.headers.iter().filter(|(name, _)| !is_left_out(name));
+    take(&(headers.clone().count() as u64).to_le_bytes());
+    for (name, value) in headers {
+        take(name.as_bytes());
+        take(value.as_bytes());
+    }
+    take(&message.payload);
 }

@@ -213,7 +213,7 @@ impl DedupIndex {
     }
 
     fn id(&self, queue: QueueId, key: Key<'_>) -> u128 {
-        self.digests.key(queue, key.text) ^ key.publisher.0
+        key.hash.unwrap_or_else(|| self.digests.key(queue, key.text)) ^ key.publisher.0
     }
 
     /// Versions before 0.5.0 leave the tenant out of an entry's id, so only its tag says whose it is.
@@ -249,7 +249,7 @@ impl DedupIndex {
         }
     }
 
-    /// The same for entries of any version.
+    /// The same for an entry with any hash of that content.
     pub(crate) fn look_for(
         &self,
         queue: QueueId,
@@ -257,11 +257,11 @@ impl DedupIndex {
         (message, content): (&crate::api::NewMessage, u64),
         now: u64,
     ) -> Look {
-        let earlier = || self.digests.content_with_trace(message).unwrap_or(content);
-        match self.look(queue, key, content, now) {
-            Look::OtherContent(_) => self.look(queue, key, earlier(), now),
-            look => look,
-        }
+        let first = self.look(queue, key, content, now);
+        let Look::OtherContent(_) = first else { return first };
+        let hashes = self.digests.all_contents(message).into_iter().flatten();
+        let mut looks = hashes.map(|hash| self.look(queue, key, hash, now));
+        looks.find(|look| *look != first).unwrap_or(first)
     }
 
     /// Claims a key that [`DedupIndex::look`] found new. It is to be given back with [`DedupIndex::release`], or to become an entry with

@@ -17,6 +17,8 @@ pub(super) mod tag {
     pub(crate) const TTL: u8 = 0x05;
     /// How long it waits, from its publish on.
     pub(crate) const DELAY: u8 = 0x06;
+    /// Exchange, routing key and properties of AMQP.
+    pub(crate) const ENVELOPE: u8 = 0x07;
     /// Where a dead letter died.
     pub(crate) const DEAD_LETTER: u8 = 0x08;
     /// The record holds no message, see [`stub`](crate::message::stub).
@@ -44,6 +46,8 @@ pub(super) enum Field<'a> {
     ContentType(&'a str),
     CorrelationId(&'a str),
     Header(&'a str, &'a str),
+    /// Its length, and what [`read`](super::envelope::read) takes.
+    Envelope(usize, &'a [u8]),
     DeadLetter(&'a [u8]),
     /// Milliseconds.
     Ttl(u64),
@@ -108,6 +112,11 @@ impl<'a> Fields<'a> {
                 tag::ATTRIBUTE => pair(value, Field::Attribute).ok_or(BadMessage::Field(tag))?,
                 tag::UNCLASSIFIED => Field::Unclassified,
                 tag::TENANT => Field::Tenant(text()?),
+                tag::ENVELOPE => {
+                    let (len, rest) =
+                        super::envelope::split(value).ok_or(BadMessage::Field(tag))?;
+                    Field::Envelope(len, rest)
+                }
                 tag::DEAD_LETTER => Field::DeadLetter(value),
                 tag::TTL => {
                     Field::Ttl(whole(value, |from| from.u64()).ok_or(BadMessage::Field(tag))?)

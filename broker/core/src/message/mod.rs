@@ -4,6 +4,7 @@
 //! sequence of bytes is either a message or an error.
 
 mod damaged;
+mod envelope;
 mod fields;
 mod large;
 mod life;
@@ -29,7 +30,7 @@ use crate::api::group::is_named_job;
 use crate::api::{
     Attributes, Band, DELAY_MAX, ENVELOPE_HEADER, ENVELOPE_MAX, Fault, HEADERS_MAX, KEY_MAX,
     LARGE_ENVELOPE_MAX, NewMessage, PAYLOAD_MAX, QueueId, Seq, StoredMessage, TENANT_MAX,
-    TTL_MAX_MS, Turn,
+    TTL_MAX_MS, Turn, base64_len,
 };
 use bytes::Bytes;
 use fields::{Field, Fields, tag};
@@ -54,7 +55,7 @@ pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> R
     };
     let delay = match left(text) {
         Some(delay) if delay <= DELAY_MAX => delay,
-        delay if find(ENVELOPE_HEADER).is_some() => {
+        delay if message.headers.has_envelope() => {
             delay.or_else(|| left(&format!("{text}Z"))).unwrap_or_default().min(DELAY_MAX)
         }
         _ => {
@@ -147,6 +148,9 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
     if content.delay_ms > 0 {
         fields::put(out, tag::DELAY, &content.delay_ms.to_le_bytes());
     }
+    if let Some(bytes) = content.headers.envelope_bytes() {
+        envelope::put(out, bytes, content);
+    }
     if let Some(letter) = &content.dead_letter {
         origin::put(out, letter);
     }
@@ -186,6 +190,10 @@ pub fn decode(
                     content.headers.reserve(headers.len() - HEAD_LEN);
                 }
                 content.headers.push(name, value);
+            }
+            Field::Envelope(len, rest) => {
+                let bytes = envelope::read(len, rest, &content);
+                content.headers.push_envelope(&bytes.ok_or(BadMessage::Field(tag::ENVELOPE))?);
             }
             Field::DeadLetter(value) => {
                 let letter = origin::read(value).ok_or(BadMessage::Field(tag::DEAD_LETTER))?;
@@ -243,6 +251,7 @@ pub(crate) fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMess
             | Field::CorrelationId(text)
             | Field::FairnessKey(text) => text.len(),
             Field::Header(name, value) => name.len() + value.len(),
+            Field::Envelope(len, _) => ENVELOPE_HEADER.len() + base64_len(len),
             Field::DeadLetter(_)
             | Field::Ttl(_)
             | Field::Attribute(..)
@@ -309,8 +318,7 @@ fn check_bounds(
     if len > payload_max {
         return Err(Fault::PayloadTooLarge { len: len as u64, max: payload_max as u64 });
     }
-    let envelope = message.headers.get(ENVELOPE_HEADER);
-    let len = message.headers_size() - envelope.map_or(0, |text| text.len().min(envelope_max));
+    let len = message.headers_size() - message.headers.envelope_len().min(envelope_max);
     if len > HEADERS_MAX {
         return Err(Fault::HeadersTooLarge { len: len as u64, max: HEADERS_MAX as u64 });
     }
@@ -339,7 +347,7 @@ fn check_bounds(
     if message.tenant.as_ref().is_some_and(|name| !(1..=TENANT_MAX).contains(&name.len())) {
         return Err(Fault::Invalid(format!("a tenant has 1 to {TENANT_MAX} bytes").into()));
     }
-    if message.headers.iter().any(|(name, _)| name.is_empty()) {
+    if message.headers.contains("") {
         return Err(Fault::Invalid("a header has no name".into()));
     }
     Ok(())

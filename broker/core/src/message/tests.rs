@@ -193,7 +193,7 @@ fn a_message_without_anything_has_the_front_alone() {
 fn a_field_that_may_be_skipped_is_and_one_that_must_not_is_an_error() {
     let plain = read(&with(&[b"\x01\x01k"])).unwrap();
     assert_eq!(read(&with(&[b"\x01\x01k", b"\x86\x02zz", b"\x86\x00", b"\xff\x00"])), Ok(plain));
-    for tag in (7..0x80).filter(|tag| ![tag::DEAD_LETTER, tag::STUB].contains(tag)) {
+    for tag in tag::STUB + 1..0x80 {
         let bytes = with(&[b"\x01\x01k", &[tag, 0]]);
         assert_eq!(read(&bytes), Err(BadMessage::Unknown(tag)));
         // What is needed to go past it can still be read.
@@ -363,6 +363,35 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] ^= change;
         look(&bytes);
+    }
+}
+
+#[test]
+fn an_envelope_is_stored_without_the_texts_of_the_other_fields() {
+    let mut message = NewMessage { content_type: Some("a/b".into()), ..NewMessage::default() };
+    message.headers.push("task", "7");
+    message.headers.push_envelope(b"\0\x01q\xa0\0\x03a/b\0\0\0\x07\x04taskb\x07");
+    let fields: [&[u8]; 3] = [
+        b"\x02\x03a/b",
+        b"\x04\x06\x04task7",
+        b"\x07\x11\x14\x07\0\x01q\xa0\0\x03\x06\0\0\0\x07\x04\0b\x07",
+    ];
+    assert_eq!(headers(&head(), &message), with(&fields));
+    assert_eq!(decode(&with(&fields), Bytes::new(), 0).unwrap().1.content, message);
+    assert_eq!(read(&with(&[fields[0], b"\x07\x02\x14\x01"])), Err(BadMessage::Field(7)));
+}
+
+proptest! {
+    #[test]
+    fn any_envelope_comes_back_whatever_it_shares_with_the_headers(
+        pairs in prop::collection::vec(("[ab]{1,3}", "[ab]{0,3}"), 0..8),
+        envelope in "([ab]{0,30}x{0,700}){0,4}",
+    ) {
+        let mut message = NewMessage { headers: pairs.into(), ..full() };
+        message.headers.push_envelope(envelope.as_bytes());
+        let bytes = headers(&head(), &message);
+        prop_assert_eq!(decode_size(&bytes, message.payload.len()), Ok(message.size()));
+        prop_assert_eq!(read(&bytes).unwrap().1.content, message);
     }
 }
 

@@ -4,8 +4,6 @@ use super::{Caller, Error, Service};
 use crate::access::Right;
 use crate::api::{ENVELOPE_HEADER, Exemptions, PREFIX_HEADER};
 use crate::name::ConsumerName;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -46,8 +44,7 @@ impl Drop for Holder {
 }
 
 /// The flags of the properties follow the exchange and the routing key.
-fn has_user_id(envelope: &str) -> bool {
-    let bytes = STANDARD.decode(envelope).unwrap_or_default();
+fn has_user_id(bytes: &[u8]) -> bool {
     let flags = (0..2).try_fold(0, |at, _| Some(at + 1 + usize::from(*bytes.get(at)?)));
     flags.and_then(|at| bytes.get(at + 1)).is_some_and(|low| low & 0x10 != 0)
 }
@@ -83,10 +80,11 @@ impl Caller {
 
     /// Refuses a `user_id` that nobody has checked. Notes how far the message's routing keys may lead when it is dead.
     pub(super) fn check_envelope(&self, headers: &mut crate::api::Headers) -> Result<(), Error> {
-        let Some(envelope) = headers.get(ENVELOPE_HEADER) else {
+        if !headers.has_envelope() {
             return Ok(());
-        };
-        if !self.is_amqp && !self.grant().has(Right::Admin) && has_user_id(envelope) {
+        }
+        let is_trusted = self.is_amqp || self.grant().has(Right::Admin);
+        if !is_trusted && headers.envelope().is_some_and(|bytes| has_user_id(&bytes)) {
             return Err(Error::forbidden(format!(
                 "the header {ENVELOPE_HEADER} has a user_id; that needs AMQP, or the right admin"
             )));

@@ -10,7 +10,7 @@ use super::running::Attempt;
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
 use super::unordered::Unordered;
-use crate::api::{Band, Counts, QueueSettings, Seq};
+use crate::api::{Band, Counts, QueueSettings, Seq, Turn};
 use crate::event::{DeadReason, DeliveryId, Place};
 use crate::name::ConsumerName;
 use plimsoll::Offset;
@@ -205,7 +205,7 @@ impl Queue {
     pub fn counts(&self) -> Counts {
         let (mut ready, mut delayed) = (0_u64, 0_u64);
         for (band, state) in self.bands() {
-            let of = self.fresh_ready(band);
+            let of = if band.turn() == Turn::Due { self.fresh_ready(band) } else { state.fresh() };
             ready = ready.saturating_add(of);
             delayed = delayed.saturating_add(state.fresh() - of);
         }

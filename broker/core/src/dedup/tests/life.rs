@@ -156,7 +156,7 @@ fn a_busy_queue_pushes_out_only_its_own() {
 #[test]
 fn an_entry_of_an_earlier_version_counts_only_for_its_tenant() {
     let mut marks = marks();
-    let key = |tenant| Key { text: "k", publisher: Digests::new(KEY).publisher(tenant) };
+    let key = |tenant| Key { publisher: Digests::new(KEY).publisher(tenant), .."k".into() };
     marks.store_for_older_nodes(Q, key(Some("acme")), at(1), 0);
     let found = [Some("acme"), Some("globex"), None].map(|name| marks.look(Q, key(name), 7, 0));
     assert_eq!(found, [stored(1), Look::New, Look::New]);
@@ -179,7 +179,12 @@ fn tenants_of_one_queue_keep_their_shares_through_the_dedup_log() {
     after.tenancy.add_tenant((0, 0), "any".into(), "", false);
     let tenant = |nth| Digests::new(KEY).publisher(Some(if nth < 40 { "quiet" } else { "noisy" }));
     for nth in 0..1_000 {
-        before.stored(Q, Key { text: &nth.to_string(), publisher: tenant(nth) }, at(nth), nth);
+        before.stored(
+            Q,
+            Key { text: &nth.to_string(), publisher: tenant(nth), hash: None },
+            at(nth),
+            nth,
+        );
     }
     let now = Stamp { boot: 5, boot_ms: 1_000, wall_ms: 1_000 };
     let carried = before.carry(Q, Band::DEFAULT, Offset(1_000), now.boot_ms);
@@ -188,7 +193,7 @@ fn tenants_of_one_queue_keep_their_shares_through_the_dedup_log() {
         after.restore_carried(&now, entry, &now);
     }
     let is_known = |nth: u64| {
-        after.look(Q, Key { text: &nth.to_string(), publisher: tenant(nth) }, 7, 1_000)
+        after.look(Q, Key { text: &nth.to_string(), publisher: tenant(nth), hash: None }, 7, 1_000)
             == stored(nth)
     };
     assert!((0..40).chain(960..1_000).all(is_known));

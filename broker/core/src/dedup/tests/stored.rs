@@ -51,6 +51,7 @@ fn the_hashes_are_those_of_the_format_page() {
         ..crate::api::NewMessage::default()
     };
     assert_eq!(digests.content(&message), 0x1813_b23a_b204_4581);
+    assert_eq!(digests.quick_content(&message), 0xaa0f_d2d4_f434_320a);
 }
 
 #[test]
@@ -61,11 +62,12 @@ fn what_two_messages_must_have_in_common_is_in_the_hash() {
         headers: vec![("ab".into(), "c".into())].into(),
         ..Default::default()
     };
-    let hash = digests.content(&one);
+    let both = |message: &_| [digests.content(message), digests.quick_content(message)];
+    let hashes = both(&one);
     let mut other = one.clone();
     other.correlation_id = Some("the second try".into());
     other.key = Some("K1".into());
-    assert_eq!(digests.content(&other), hash);
+    assert_eq!(both(&other), hashes);
     let changes: [fn(&mut crate::api::NewMessage); 5] = [
         |message| message.payload = bytes::Bytes::from_static(b"hell"),
         |message| message.headers = vec![("a".into(), "bc".into())].into(),
@@ -76,7 +78,7 @@ fn what_two_messages_must_have_in_common_is_in_the_hash() {
     for change in changes {
         let mut other = one.clone();
         change(&mut other);
-        assert_ne!(digests.content(&other), hash, "{other:?}");
+        assert!(both(&other).iter().all(|hash| !hashes.contains(hash)), "{other:?}");
     }
 }
 
@@ -209,15 +211,21 @@ proptest! {
 }
 
 #[test]
-fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
-    let headers = vec![("traceparent".into(), "1".into())];
+fn each_hash_of_a_content_matches_a_retry_with_any_other() {
+    let (headers, digests) = (vec![("traceparent".into(), "1".into())], Digests::new(KEY));
     let message =
         crate::api::NewMessage { headers: headers.into(), ..crate::api::NewMessage::default() };
-    let (mut index, content) = (marks(), Digests::new(KEY).content(&message));
-    let earlier = Digests::new(KEY).content_with_trace(&message).unwrap();
-    assert_ne!(earlier, content);
-    index.stored(Q, "k", DedupEntry { content: earlier, ..at(1) }, 0);
-    assert_eq!(index.look_for(Q, "k".into(), (&message, content), 0), stored(1));
+    let other = crate::api::NewMessage { payload: "other".into(), ..message.clone() };
+    let hashes = digests.all_contents(&message).unwrap();
+    assert_eq!(std::collections::BTreeSet::from(hashes).len(), 3);
+    for content in hashes {
+        let mut index = marks();
+        index.stored(Q, "k", DedupEntry { content, ..at(1) }, 0);
+        for hash in [Digests::content, Digests::quick_content] {
+            let look = |sent| index.look_for(Q, "k".into(), (sent, hash(&digests, sent)), 0);
+            assert_eq!((look(&message), look(&other)), (stored(1), Look::OtherContent(at(1).seq)));
+        }
+    }
 }
 
 #[test]

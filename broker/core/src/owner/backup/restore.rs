@@ -37,7 +37,7 @@ pub(crate) fn store(
     deliveries: &mut Deliveries,
     queue: QueueId,
     backup: &str,
-    batch: Batch,
+    mut batch: Batch,
     answer: ReplyTo<bool>,
 ) {
     let restoring = shard.queues.get(&queue).and_then(|of| of.meta.settings.restoring.as_ref());
@@ -77,6 +77,9 @@ pub(crate) fn store(
         return drop(answer.send(Err(Fault::Invalid(why.into()))));
     }
     let (shared, digests) = (Arc::clone(&shard.shared), shard.dedup.digests());
+    for (stored, _) in &mut batch.messages {
+        stored.content.store_envelope(shared.registry.may_have_format_3());
+    }
     let has_large = batch.messages.iter().any(|(of, _)| shared.needs_parts(&of.content));
     let bytes = batch.messages.iter().map(|(of, _)| of.content.payload.len() as u64).sum();
     let writer = has_large.then(|| shard.parts_writer(queue, band, Some(bytes))).flatten();

@@ -176,7 +176,7 @@ impl Loader {
                 }
                 let now = shard.time.stamp();
                 for (text, publisher, entry, millis) in keys {
-                    let key = Key { text: &text, publisher };
+                    let key = Key { publisher, ..Key::from(&text) };
                     shard.dedup.restore_message(queue, key, entry, millis, &now);
                 }
                 let numbers = (shard.queues[&queue].meta.first_seq(), last);

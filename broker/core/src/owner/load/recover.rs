@@ -571,7 +571,7 @@ pub(super) fn key_of(
         entry.content = parts.content_hash;
         entry.bytes += u32::try_from(parts.missing_bytes()).ok()?;
     }
-    Some((Key { text, publisher: digests.publisher(message.content.owner()) }, entry))
+    Some((Key { publisher: digests.publisher(message.content.owner()), ..text.into() }, entry))
 }
 
 /// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some are lost. Blocks.

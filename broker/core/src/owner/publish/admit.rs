@@ -10,9 +10,7 @@ use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
 use super::{Done, Publishes, Sink, follow_ups, groups};
 use crate::api::group::{has_role, is_named_job};
-use crate::api::{
-    Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq,
-};
+use crate::api::{Band, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq};
 use crate::feed::Kind;
 use crate::logs::Log;
 use crate::message::{self, MessageHead, Reference};
@@ -57,6 +55,8 @@ impl Publishes {
         held: Held,
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
+        let may_have_format_3 = shard.shared.registry.may_have_format_3();
+        messages.iter_mut().for_each(|message| message.store_envelope(may_have_format_3));
         let runtime = shard.queues.get(&queue);
         if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty())
             && drop_claimed_tenants(&mut messages)
@@ -99,10 +99,9 @@ impl Publishes {
         }
         if let Some(ordered) = runtime.filter(|of| of.is_ordered()) {
             // Many clients of AMQP give each message a priority, and a quorum queue takes it unasked.
-            let is_amqp = |of: &NewMessage| of.headers.contains(ENVELOPE_HEADER);
             for one in &mut messages {
                 if one.priority != Band::DEFAULT
-                    && is_amqp(one)
+                    && one.headers.has_envelope()
                     && check_order(&ordered.meta.settings, one).is_err()
                 {
                     one.priority = Band::DEFAULT;
@@ -114,8 +113,11 @@ impl Publishes {
         let class = if exemptions.level_hard { WriteClass::Replicate } else { WriteClass::Publish };
         match runtime.map_or(Ok(()), check) {
             Ok(()) => {
+                let digests = shard.dedup.digests();
+                let hash = |message: &NewMessage| Some(digests.key(queue, message.key.as_ref()?));
                 let mut job = Job {
                     hashes,
+                    key_hashes: messages.iter().map(hash).collect(),
                     class,
                     may_exceed: exemptions.queue_length,
                     is_follow_up: exemptions.follow_up && !exemptions.level_hard,
@@ -472,7 +474,7 @@ impl Publishes {
         shard.next_seq.insert(queue, next);
         self.claim_unique(shard, chunk);
         for pick in chunk.parts.iter().flat_map(|part| &part.picks) {
-            if let Some(key) = shard.dedup.digests().key_of(&chunk.job.messages[pick.index]) {
+            if let Some(key) = chunk.job.key(pick.index, shard.dedup.digests()) {
                 shard.dedup.claim(queue, key);
             }
         }
@@ -627,5 +629,5 @@ pub(super) fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
 pub(super) fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
     let tenant = message.owner().map_or(0, |name| name.len() + 18);
-    160 + (8 * message.headers.iter().count() + tenant) as u64 + letter
+    160 + (8 * message.headers.most_pairs() + tenant) as u64 + letter
 }

@@ -10,7 +10,7 @@ use crate::api::group::{
     COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, drop_claimed_return, has_role, is_role, rejoin,
     tenant_of,
 };
-use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
+use crate::api::{Fault, HEADERS_MAX, NewMessage, QueueId, Seq, Turn};
 use crate::bounds;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
@@ -45,7 +45,7 @@ fn prepare_one(runtime: &Runtime, state: &Queue, message: &mut NewMessage) -> Re
     }
     drop_claimed_return(message);
     // Any other copy belongs to no group. AMQP makes its dead letters itself.
-    let is_amqp = message.headers.contains(ENVELOPE_HEADER);
+    let is_amqp = message.headers.has_envelope();
     if message.dead_letter.is_some() || message.moved_from.is_some() || is_amqp {
         message.headers.remove(is_role);
         return Ok(());

@@ -41,12 +41,13 @@ pub(crate) fn knows_keys(
     keys: &[Option<String>],
 ) -> Vec<bool> {
     let now = shard.time.boot_ms();
-    let is_known = |text: &str| match shard.dedup.look(queue, Key { text, publisher }, 0, now) {
-        Look::New => false,
-        Look::InProgress => true,
-        Look::Stored { seq, .. } | Look::OtherContent(seq) => {
-            !shard.state.has_lost_its_key(queue, seq)
-        }
-    };
+    let is_known =
+        |text: &str| match shard.dedup.look(queue, Key { publisher, ..text.into() }, 0, now) {
+            Look::New => false,
+            Look::InProgress => true,
+            Look::Stored { seq, .. } | Look::OtherContent(seq) => {
+                !shard.state.has_lost_its_key(queue, seq)
+            }
+        };
     keys.iter().map(|key| key.as_deref().is_some_and(is_known)).collect()
 }

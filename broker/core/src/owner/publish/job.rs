@@ -1,6 +1,7 @@
 //! A publish as its owner keeps it, and its messages on their way to the disk: one append for each band.
 
 use crate::api::{Band, Fault, NewMessage, PublishAnswer, Published, QueueId, Seq, Turn};
+use crate::dedup::{Digests, Key};
 use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::owner::command::{Held, ReplyTo};
 use crate::owner::shard::Amount;
@@ -16,6 +17,8 @@ pub(crate) struct Job {
     pub(super) messages: Vec<NewMessage>,
     /// Of their contents, if the publisher's task has computed them.
     pub(super) hashes: Vec<u64>,
+    /// Of their idempotency keys.
+    pub(super) key_hashes: Vec<Option<u128>>,
     /// Of its large messages.
     pub(super) written: Vec<super::large::Written>,
     /// `Replicate` for messages that replace others: they pass at level hard.
@@ -56,6 +59,7 @@ impl Job {
             band: messages.first().map_or(Band::DEFAULT, NewMessage::band),
             messages,
             hashes: Vec::new(),
+            key_hashes: Vec::new(),
             written: Vec::new(),
             class: WriteClass::Publish,
             may_exceed: false,
@@ -69,6 +73,11 @@ impl Job {
             held,
             answer,
         }
+    }
+
+    /// The idempotency key of one of its messages.
+    pub(super) fn key(&self, index: usize, digests: Digests) -> Option<Key<'_>> {
+        Some(Key { hash: self.key_hashes[index], ..digests.key_of(&self.messages[index])? })
     }
 
     /// Its stored messages are over the limits of their queue until room is made again.

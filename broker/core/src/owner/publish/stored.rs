@@ -212,7 +212,7 @@ impl Publishes {
     fn release(&mut self, shard: &mut Shard<impl Sink>, job: &Job, part: &Part) {
         let queue = job.queue;
         for pick in &part.picks {
-            if let Some(key) = shard.dedup.digests().key_of(&job.messages[pick.index]) {
+            if let Some(key) = job.key(pick.index, shard.dedup.digests()) {
                 shard.dedup.release(queue, key);
             }
         }
@@ -255,7 +255,7 @@ impl Publishes {
                 let message = &job.messages[pick.index];
                 let (seq, size) = (pick.seq, message.size());
                 self.stored_bytes += size + MESSAGE_BYTES;
-                if let Some(key) = shard.dedup.digests().key_of(message) {
+                if let Some(key) = job.key(pick.index, shard.dedup.digests()) {
                     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
                     let entry =
                         DedupEntry { content: pick.content_hash, seq, bytes, place: place(nth) };

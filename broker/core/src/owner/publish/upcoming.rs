@@ -5,11 +5,13 @@ use super::admit::encoding_max;
 use super::groups::{self, Gathered};
 use super::job::Job;
 use super::unique::{Unique, Verdict};
-use crate::api::{Fault, Published};
+use crate::api::{Fault, IdHasher, Published};
 use crate::bounds;
 use crate::dedup::Look;
 use crate::owner::shard::Shard;
 use crate::state::groups::Verdict as InGroup;
+use std::collections::HashSet;
+use std::hash::BuildHasherDefault;
 
 /// What a publish meets at its next message.
 pub(super) enum Upcoming {
@@ -33,7 +35,8 @@ pub(super) fn look_ahead(
     let mut bytes = 0;
     let now = shard.time.boot_ms();
     // A key that comes twice in one chunk is new only once.
-    let mut keys = std::collections::HashSet::new();
+    let mut keys = HashSet::<u64, BuildHasherDefault<IdHasher>>::default();
+    keys.reserve(picks.capacity().saturating_sub(1));
     let mut unique_keys = std::collections::BTreeSet::new();
     let has_groups = unique.is_some() && groups::are_on(shard, job.queue);
     let mut gathered = has_groups.then(Box::<Gathered>::default);
@@ -44,10 +47,12 @@ pub(super) fn look_ahead(
         if picks.len() == bounds::publish_messages() {
             break;
         }
+        // Two keys with the same half only end a chunk early.
+        let half = job.key_hashes[at].map(|hash| (hash >> 64) as u64);
         // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
-        let (look, hash) = match shard.dedup.digests().key_of(message) {
+        let (look, hash) = match job.key(at, shard.dedup.digests()) {
             None => (Look::New, 0),
-            Some(key) if keys.contains(key.text) => (Look::InProgress, 0),
+            Some(_) if half.is_some_and(|half| keys.contains(&half)) => (Look::InProgress, 0),
             Some(key) => {
                 let hash = job.hashes.get(at).copied();
                 let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
@@ -122,7 +127,7 @@ pub(super) fn look_ahead(
                 }
                 bytes += size + encoding_max(message);
                 if at + 1 < job.messages.len() {
-                    keys.extend(message.key.as_deref());
+                    keys.extend(half);
                 }
                 picks.push((at, hash));
             }

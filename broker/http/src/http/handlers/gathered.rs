@@ -7,15 +7,13 @@ use crate::http::answer::Answer;
 use crate::http::error::Problem;
 use crate::http::front::Front;
 use crate::http::watch::Peer;
-use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
-use crate::json;
+use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue, stored_line};
 use crate::service::{Bill, Caller, Hold, Operation};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, FuturesUnordered};
 use http::header::CONTENT_TYPE;
 use plimsoll::Limited;
-use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -98,7 +96,12 @@ pub(super) async fn publish_to(
         let (hold, bill) = (hold.split(messages.iter().map(size).sum()), Arc::clone(bill));
         let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
         async move {
-            let mut line = match caller.publish(&bill, &name, messages, hold).await {
+            let line = match caller.publish(&bill, &name, messages, hold).await {
+                Ok(results)
+                    if caller.forwarded_to().is_none() && results.iter().all(Result::is_ok) =>
+                {
+                    return (200, stored_line(&name, &results));
+                }
                 Ok(results) => {
                     let (status, response) = publish::results(&results, &id);
                     let mut line = QueueLine::new(&name, status, response.results);
@@ -107,8 +110,7 @@ pub(super) async fn publish_to(
                 }
                 Err(error) => QueueLine::failed(&name, &error.into(), &id),
             };
-            line.owner = caller.forwarded_to();
-            line
+            line.encode(caller.forwarded_to())
         }
     });
     Ok(respond(lines).await)
@@ -126,7 +128,7 @@ pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines,
     let lines = queues.into_iter().map(|(name, receipts)| {
         let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
         async move {
-            let mut line = match caller.settle(&name, Settle::new(Verb::Ack, receipts)).await {
+            let line = match caller.settle(&name, Settle::new(Verb::Ack, receipts)).await {
                 Ok(Settlement { mut results, .. }) => {
                     if is_planted("neighbours_result") {
                         results.rotate_left(1);
@@ -135,42 +137,34 @@ pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines,
                 }
                 Err(error) => QueueLine::failed(&name, &error.into(), &id),
             };
-            line.owner = caller.forwarded_to();
-            line
+            line.encode(caller.forwarded_to())
         }
     });
     Ok(respond(lines).await)
 }
 
-/// Waits a short while for the line of each queue.
-async fn respond<T: Serialize + Send + 'static>(
-    mut lines: impl ExactSizeIterator<Item: Future<Output = QueueLine<T>> + Send + 'static>,
+/// Waits a short while for the status and the line of each queue.
+async fn respond(
+    mut lines: impl ExactSizeIterator<Item: Future<Output = (u16, Vec<u8>)> + Send + 'static>,
 ) -> Lines {
-    let (mut body, mut are_all_refused) = (Vec::with_capacity(128 * lines.len()), true);
-    let mut put = |line: QueueLine<T>| {
-        are_all_refused &= line.status == Limited::STATUS;
-        json::put_line(&mut body, &line);
-    };
     if lines.len() == 1
         && let Some(alone) = lines.next()
     {
         drop(lines);
-        put(alone.await);
-        return Lines { body, late: None, are_all_refused };
+        let (status, body) = alone.await;
+        return Lines { body, late: None, are_all_refused: status == Limited::STATUS };
     }
+    let (mut body, mut are_all_refused) = (Vec::with_capacity(128 * lines.len()), true);
     let mut lines = FuturesUnordered::from_iter(lines);
     let all = async {
-        while let Some(line) = lines.next().await {
-            put(line);
+        while let Some((status, line)) = lines.next().await {
+            are_all_refused &= status == Limited::STATUS;
+            body.extend_from_slice(&line);
         }
     };
     if timeout(TOGETHER, all).await.is_ok() {
         return Lines { body, late: None, are_all_refused };
     }
-    let late = lines.ready_chunks(LATE_AT_ONCE).map(|some| {
-        let mut body = Vec::new();
-        some.iter().for_each(|line| json::put_line(&mut body, line));
-        body
-    });
+    let late = lines.map(|(_, line)| line).ready_chunks(LATE_AT_ONCE).map(|some| some.concat());
     Lines { body, late: Some(late.boxed()), are_all_refused: false }
 }

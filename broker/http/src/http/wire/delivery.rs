@@ -20,12 +20,16 @@ impl Fields<'_> {
 
     #[inline(always)]
     fn text(&mut self, name: &str, text: Option<&str>) {
-        text.into_iter().for_each(|text| put_text(self.name(name), text));
+        if let Some(text) = text {
+            put_text(self.name(name), text);
+        }
     }
 
     #[inline(always)]
     fn value(&mut self, name: &str, value: Option<impl Serialize>) {
-        value.into_iter().for_each(|value| json::put(self.name(name), &value));
+        if let Some(value) = value {
+            json::put(self.name(name), &value);
+        }
     }
 }
 

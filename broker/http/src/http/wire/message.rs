@@ -383,14 +383,14 @@ impl<'a> MessageOut<'a> {
     pub(super) fn without_payload(message: &'a StoredMessage) -> Self {
         let content = &message.content;
         Self {
-            id: message.seq.to_string(),
+            id: message.seq.0.to_string(),
             receipt: None,
             payload: None,
             payload_base64: None,
             whole_bytes: None,
             content_type: content.content_type.as_deref().map(Cow::from),
             correlation_id: content.correlation_id.as_deref().map(Cow::from),
-            headers: PairsOut(Cow::Borrowed(&content.headers)),
+            headers: PairsOut(content.headers.as_text()),
             priority: content.priority.shown_priority(),
             fairness_key: content.fairness_key.as_deref().map(Cow::from),
             attributes: Some(content.attributes.pairs()).filter(|all| !all.is_empty()).map(|all| {

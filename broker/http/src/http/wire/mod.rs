@@ -26,7 +26,7 @@ pub(super) use backup::{AbortedResponse, CheckedResponse, FinishedRestoreRespons
 pub(super) use cluster::{MoveRequest, NodeRequest};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
 pub(super) use delivery::received;
-pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
+pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue, stored_line};
 pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};

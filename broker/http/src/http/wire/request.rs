@@ -153,7 +153,11 @@ pub(in crate::http) fn text(body: &[u8]) -> Result<&[u8], Problem> {
 /// Reads an object; a list of its fields' values would be taken for one.
 pub(super) fn object<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
     match text.trim_ascii_start().first() {
-        Some(b'{') => serde_json::from_slice(text).map_err(|error| json::told(text, &error)),
+        Some(b'{') => {
+            // One check of all is quicker than one for each string.
+            let whole = std::str::from_utf8(text).map_err(|error| format!("not UTF-8: {error}"))?;
+            serde_json::from_str(whole).map_err(|error| json::told(text, &error))
+        }
         Some(_) => Err("expected a JSON object".to_owned()),
         None => Err("expected a JSON object; the body is empty".to_owned()),
     }

@@ -15,7 +15,7 @@ const MESSAGES: u64 = 40;
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 async fn prepare(machine: usize, queue: &str) -> Result<Channel> {
-    let arguments = Table::of([("x-single-active-consumer", Value::truth())]).encode();
+    let arguments = Table::of([("x-single-active-consumer", Value::truth())]).bytes().to_vec();
     let mut channel = Channel::connect(machine).await?;
     channel.call(DECLARE, |to| to.u16(0).short(queue).raw(&[DURABLE]).long(&arguments)).await?;
     channel.call(CONFIRM, |to| to.bit(false)).await?;

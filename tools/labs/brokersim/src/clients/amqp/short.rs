@@ -63,7 +63,7 @@ pub(super) async fn start(mut chance: Rng) -> impl Future<Output = ()> {
         ("x-dead-letter-routing-key", Value::text(OVERFLOW)),
     ]);
     while declare(OVERFLOW, b"").await.is_err() {}
-    while declare(SHORT, &arguments.encode()).await.is_err() {}
+    while declare(SHORT, arguments.bytes()).await.is_err() {}
     let seen = Rc::<RefCell<Seen>>::default();
     let [_, workers @ ..] = [OVERFLOW, SHORT, SHORT].map(|queue| {
         let (seen, mut chance) = (seen.clone(), chance.fork());
