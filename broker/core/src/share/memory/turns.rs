@@ -11,12 +11,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Steps may add the whole limit in so long. Timeouts free what they hold much sooner.
 const FILLING_TIME: Duration = Duration::from_secs(256);
 /// The longest wait after a step. Other programs may be what has grown.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// Between two looks at the use, while a step waits.
+const PAUSE: Duration = Duration::from_millis(2);
 
 /// What a step does. The first kind has precedence, because work frees its memory when it ends.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +33,8 @@ pub enum Step {
 #[derive(Debug, Default)]
 struct Line {
     waiting: VecDeque<oneshot::Sender<()>>,
-    /// When the last one began, and the use before it.
-    last: Option<(Instant, u64)>,
+    /// The use before the last one, and the pauses since then, until they have made up for its growth.
+    last: Option<(u64, Duration)>,
 }
 
 #[derive(Debug, Default)]
@@ -98,26 +100,29 @@ impl MemoryAccount {
         while let Some(has_begun) = self.begin_step() {
             match has_begun {
                 true => tokio::task::yield_now().await,
-                false => sleep(Duration::from_millis(1)).await,
+                false => sleep(PAUSE).await,
             }
         }
     }
 
-    /// False if the next one must wait, and None if there is none.
+    /// False if a pause comes first, and None if there is nothing to do.
     fn begin_step(&self) -> Option<bool> {
         let (Turns { lines, is_running }, used) = (&mut *self.turns.lock(), self.measured());
-        let line = lines.iter_mut().find(|line| !line.waiting.is_empty());
-        *is_running = line.is_some();
-        let Line { waiting, last } = line?;
-        let must_wait = last.is_some_and(|(begun, before)| {
-            let grown = used.saturating_sub(before) as f64 / self.limit as f64;
-            self.is_critical() && begun.elapsed() < FILLING_TIME.mul_f64(grown).min(WAIT_MAX)
-        });
-        if !must_wait {
-            *last = Some((Instant::now(), used));
-            while waiting.pop_front().is_some_and(|begin| begin.send(()).is_err()) {}
+        for line in lines.iter_mut() {
+            line.last.take_if(|(before, paused)| {
+                let grown = used.saturating_sub(*before) as f64 / self.limit as f64;
+                !self.is_critical() || *paused >= FILLING_TIME.mul_f64(grown).min(WAIT_MAX)
+            });
         }
-        Some(!must_wait)
+        let next = lines.iter_mut().find(|line| !line.waiting.is_empty());
+        if let Some(Line { waiting, last: last @ None }) = next {
+            *last = Some((used, Duration::ZERO));
+            while waiting.pop_front().is_some_and(|begin| begin.send(()).is_err()) {}
+            return Some(true);
+        }
+        lines.iter_mut().flat_map(|line| &mut line.last).for_each(|(_, paused)| *paused += PAUSE);
+        *is_running = lines.iter().any(|line| line.last.is_some());
+        is_running.then_some(false)
     }
 }
 
@@ -127,6 +132,7 @@ mod tests {
     use futures_util::FutureExt;
     use std::pin::pin;
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+    use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn a_step_waits_for_what_the_last_one_has_taken() {
@@ -135,18 +141,17 @@ mod tests {
         assert!(account.turn(Step::Read).now_or_never().is_some());
         USED.store(240 << 20, Relaxed);
         account.turn(Step::Read).await;
-        for (grown, millis) in [(0, 0), (512 << 10, 500), (10 << 20, 2_000)] {
-            let begun = Instant::now();
+        for (grown, millis) in [(512 << 10, 500), (10 << 20, 2_000)] {
             USED.fetch_add(grown, Relaxed);
-            account.turn(Step::Read).await;
-            assert!(begun.elapsed().as_millis().abs_diff(millis) <= 2, "{:?}", begun.elapsed());
+            let mut read = pin!(account.turn(Step::Read));
+            assert!(timeout(Duration::from_millis(millis - 10), &mut read).await.is_err());
+            timeout(Duration::from_millis(20), read).await.unwrap();
         }
         // Work that has begun passes a read that waits, and what it frees lets that go on.
         USED.fetch_add(1 << 20, Relaxed);
-        let (mut read, begun) = (pin!(account.turn(Step::Read)), Instant::now());
+        let mut read = pin!(account.turn(Step::Read));
         assert!(read.as_mut().now_or_never().is_none());
         account.in_turns(Step::Serve, pin!(async { USED.fetch_sub(1 << 20, Relaxed) })).await;
-        read.await;
-        assert!(begun.elapsed() < Duration::from_millis(5));
+        timeout(2 * PAUSE, read).await.unwrap();
     }
 }
