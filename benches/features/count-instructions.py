@@ -8,6 +8,7 @@
 Rare work, such as a snapshot, can fall into a row. So --check and --write take each count as the median of three runs.
 
 64 connections each send one request at a time. Messages have 1 KiB and an idempotency key, and in the named rows one of 20 job names.
+The rows of AMQP have Celery's tasks of 20 names. There, "consume" is an ack and the delivery that it makes room for.
 The counts hardly depend on the machine's speed: the broker is suspended until all 64 requests are sent, and its periodic work is left out,
 like the kernel's. TMPDIR picks the disk. With KEEP=DIRECTORY, the profiles stay there for callgrind_annotate.
 """
@@ -31,6 +32,7 @@ from urllib.parse import urlsplit
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools/testkit/python"))
+from celery_client import CeleryClient
 from testkit import CONTENT_LENGTH, Broker
 
 BUDGET = ROOT / "benches/budget.json"
@@ -43,13 +45,15 @@ TIMEOUTS = [f"--set=http.{name}_timeout=1h" for name in ("header", "idle")]
 # Whether all requests take binary connections; the queues; the messages of a request; the requests of each connection; the job names.
 WORKLOADS = [(False, 1, 1, 12, 0), (True, 1, 1, 12, 0), (False, 64, 1, 12, 0), (True, 64, 1, 12, 0), (True, 1, 32, 2, 0)]
 WORKLOADS += [(True, 1, 1, 12, 20), (True, 1, 32, 2, 20)]
+# The tasks that a connection of AMQP sends at once; how often it does.
+WORKLOADS += [(1, 12), (32, 2)]
 BINARY = {"messages": 1, "ack": 2}
 STREAM = 3
 FRAMES = "application/vnd.plimsoll.frames"
 PERIODIC = ["Owner>::tick", "::take_turn", "::sample_memory"]
 # A tick starts these on other threads: it saves idempotency keys, and reads a log for expired messages. Deliveries do not use this reader.
 PERIODIC += ["::dedup_log::write", "DedupIndex::carried", "logs::reader::Reader::next"]
-CALLS = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.M)
+CALLS = re.compile(r"^cfn=__rustc::__rust_(?:alloc|alloc_zeroed|realloc)\ncalls=(\d+)", re.M)
 KEYS = itertools.count()
 PROFILES = itertools.count(1)
 
@@ -170,7 +174,7 @@ class Counter:
         self.broker, self.scratch, self.pid = broker, scratch, broker.program.process.pid
         self.job_names = 0
 
-    def together(self, clients: list[Client] | list[Worker], requests: list[tuple[str, bytes]]) -> list[Any]:
+    def together(self, clients: list[Any], requests: list[tuple[str, Any]]) -> list[Any]:
         self.broker.program.pause()
         for client, request in zip(clients, requests, strict=True):
             client.send(*request)
@@ -231,6 +235,23 @@ class Counter:
             client.send(*receive)
         return clients
 
+    def amqp_rows(self, port: int, size: int, rounds: int) -> Counts:
+        self.broker.ask("PUT", "queue/celery", max_queue_depth=0)
+        clients, counts = [CeleryClient(port, "celery") for _ in range(CONNECTIONS)], Counts()
+        for row, verb in (("publish", "publish"), ("consume", "ack")):
+            # The first round makes the queue's log, and lets buffers grow.
+            for done in range(rounds + 1):
+                self.together(clients, [(verb, size)] * CONNECTIONS)
+                if done == 0:
+                    self.since_last_time("start", 1)
+            counts |= self.since_last_time(row, rounds * size * CONNECTIONS)
+            if verb == "publish":
+                self.together(clients, [(verb, 2 * size)] * CONNECTIONS)
+                for client in clients:
+                    client.consume(size)
+                    client.read()
+        return {f"1 queue, {size} at once, AMQP: {row}": values for row, values in counts.items()}
+
     def rows(self, is_binary: bool, queues: int, size: int, rounds: int, job_names: int) -> Counts:
         self.job_names = job_names
         names = [f"{'n' if job_names else 'q'}-{is_binary}-{queues}-{size}-{nth % queues}" for nth in range(CONNECTIONS)]
@@ -257,15 +278,18 @@ def count(program: str) -> Counts:
     return {row: values for workload in WORKLOADS for row, values in count_workload(program, workload).items()}
 
 
-def count_workload(program: str, workload: tuple[bool, int, int, int, int]) -> Counts:
+def count_workload(program: str, workload: tuple[int, ...]) -> Counts:
     """On a new broker. A shared one would move the messages of all workloads to their queues' logs, in whichever row filled its file."""
     with tempfile.TemporaryDirectory() as scratch:
         options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
         # Counting begins switched on, so these switch it off.
         periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
-        flags = ["--log-level", "off", "--threads", "1", *TIMEOUTS]
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        flags = ["--log-level", "off", "--threads", "1", "--amqp", f"127.0.0.1:{port}", *TIMEOUTS]
         with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=flags)) as broker:
-            return Counter(broker, scratch).rows(*workload)
+            counter = Counter(broker, scratch)
+            return counter.amqp_rows(port, *workload) if len(workload) == 2 else counter.rows(*workload)
 
 
 def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
