@@ -210,6 +210,10 @@ impl Segments for Arc<Shared> {
         Ok(RecentFile { log: Arc::clone(self), segment: Arc::clone(segment), file })
     }
 
+    fn check_open(&self) -> Result<(), ReadError> {
+        Shared::check_readable(&self.peek())
+    }
+
     fn given_up(
         &self,
         segment: &Arc<Segment>,
@@ -295,10 +299,7 @@ impl Reader {
                 Ok(taken) => return Ok(taken.flatten()),
                 // A cut may have shortened the file during the read.
                 Err(_) if self.cut.get().is_some() => {}
-                // The files of a closed log may serve another one by now.
-                Err(error) => {
-                    return Shared::check_readable(&self.walker.log().lock()).and(Err(error));
-                }
+                Err(error) => return Err(error),
             }
         }
     }

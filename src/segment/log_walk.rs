@@ -113,6 +113,14 @@ pub trait Segments: Debug {
     /// Of opening it.
     fn open(&self, segment: &Self::Segment) -> io::Result<<Self::Segment as Segment>::File>;
 
+    /// Asked when a read has failed. The files of a closed log may serve another one by now, so what they show means nothing.
+    ///
+    /// # Errors
+    /// If the log cannot be read any more.
+    fn check_open(&self) -> Result<(), ReadError> {
+        Ok(())
+    }
+
     /// Where the log goes on behind `wanted`, if the log has given up the segment that held it. `file` is what was opened as
     /// that segment, and shows something else now; `None` if there was no file to open.
     fn given_up(
@@ -193,6 +201,9 @@ impl<S: Segment> RangeWalker<S> {
         operation: &'static str,
         error: io::Error,
     ) -> ReadError {
+        if let Err(closed) = log.check_open() {
+            return closed;
+        }
         if error.kind() == io::ErrorKind::NotFound
             && let Some(next) = log.given_up(segment, None, wanted)
         {
@@ -210,9 +221,10 @@ impl<S: Segment> RangeWalker<S> {
         why: io::Result<RecordError>,
     ) -> ReadError {
         let segment = &self.range.segment;
-        let why = match why {
-            Ok(why) => why,
-            Err(error) => return Self::unreadable(log, segment, wanted, "read", error),
+        let why = match (why, log.check_open()) {
+            (Err(error), _) => return Self::unreadable(log, segment, wanted, "read", error),
+            (Ok(_), Err(closed)) => return closed,
+            (Ok(why), Ok(())) => why,
         };
         if let Some(next) = log.given_up(segment, Some(&**self.walker.file()), wanted) {
             return ReadError::Gone { wanted, next };

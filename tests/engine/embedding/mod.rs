@@ -1,5 +1,30 @@
 //! The engine as a program that embeds it meets it.
 
+/// Every call of a `FileSystem` but `open_read` goes to `self.call()`.
+macro_rules! forward {
+    () => {
+        forward! {
+            open_write(path: &Path) -> Arc<dyn File>;
+            create(path: &Path) -> Arc<dyn File>;
+            create_dir(path: &Path) -> ();
+            rename(from: &Path, to: &Path) -> ();
+            remove_file(path: &Path) -> ();
+            remove_dir(path: &Path) -> ();
+            list(path: &Path) -> Vec<DirEntry>;
+            metadata(path: &Path) -> Metadata;
+            sync_dir(path: &Path) -> ();
+            space(path: &Path) -> Space;
+            lock(path: &Path) -> Box<dyn Lock>;
+            random(bytes: &mut [u8]) -> ();
+        }
+    };
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)+) => {$(
+        fn $name(&self, $($argument: $type),*) -> io::Result<$result> {
+            FileSystem::$name(self.call(), $($argument),*)
+        }
+    )+};
+}
+
 mod cuts;
 mod damage;
 mod handles;

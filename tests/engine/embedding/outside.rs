@@ -130,33 +130,12 @@ impl Meanwhile {
     }
 }
 
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
-        fn $name(&self, $($argument: $type),*) -> io::Result<$result> {
-            FileSystem::$name(self.call(), $($argument),*)
-        }
-    )*};
-}
-
 impl FileSystem for Meanwhile {
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.call().open_read(path).inspect(|_| _ = self.call())
     }
 
-    forward! {
-        open_write(path: &Path) -> Arc<dyn File>;
-        create(path: &Path) -> Arc<dyn File>;
-        create_dir(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        remove_file(path: &Path) -> ();
-        remove_dir(path: &Path) -> ();
-        list(path: &Path) -> Vec<DirEntry>;
-        metadata(path: &Path) -> Metadata;
-        sync_dir(path: &Path) -> ();
-        space(path: &Path) -> Space;
-        lock(path: &Path) -> Box<dyn Lock>;
-        random(bytes: &mut [u8]) -> ();
-    }
+    forward!();
 }
 
 fn with_a_cut_at_each_call(tool: impl Fn(Arc<Meanwhile>)) {

@@ -3,10 +3,14 @@
 use super::*;
 use plimsoll::error::{ReadError, Stopped};
 use plimsoll::fs::sim::{Fault, OpKind, What};
+use plimsoll::fs::{DirEntry, File, FileSystem, Lock, Metadata, Space};
 use plimsoll::inspect::LogReader;
 use plimsoll::{Reader, Retention};
+use std::io;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::pin::pin;
+use std::sync::Mutex;
 use std::time::Duration;
 
 #[test]
@@ -90,4 +94,38 @@ fn a_reader_of_the_directory_keeps_no_file_open_at_the_end() {
         let files = descriptors.filter_map(|entry| entry.ok()?.path().read_link().ok());
         assert_eq!(files.filter(|file| file.starts_with(&log)).count(), expected);
     }
+}
+
+/// Closes a log when a file is opened for reading.
+#[derive(Debug)]
+struct ClosesOnOpen(SimFileSystem, Mutex<Option<Node>>);
+
+impl ClosesOnOpen {
+    fn call(&self) -> &SimFileSystem {
+        &self.0
+    }
+}
+
+impl FileSystem for ClosesOnOpen {
+    fn open_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let (file, node) = (self.0.open_read(path), self.1.lock().unwrap().take());
+        node.inspect(|node| node.close_log(&"a".parse().unwrap()).unwrap());
+        file
+    }
+
+    forward!();
+}
+
+#[test]
+fn a_read_that_meets_a_close_is_told_of_the_close() {
+    let fs = Arc::new(ClosesOnOpen(SimFileSystem::new(1), None.into()));
+    let node = on(&fs.0).file_system(fs.clone()).without_threads().open().unwrap();
+    let log = open(&node, "a");
+    (0..100).for_each(|_| _ = put(&log, 10, &[7; 1_000]));
+    node.close_log(log.name()).unwrap();
+    let log = open(&node, "a");
+    let mut reader = log.read_from(Offset(100)).unwrap();
+    *fs.1.lock().unwrap() = Some(node.clone());
+    let read = reader.next();
+    assert!(matches!(read, Err(ReadError::Stopped(Stopped::Closed))), "{read:?}");
 }
