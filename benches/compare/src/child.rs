@@ -3,9 +3,10 @@
 //! It gets a job as its argument, prepares, and says so on standard output; then each line that it reads is a turn to take, and
 //! each turn's result is a line that it writes. The end of its input is its own.
 
+use crate::payloads::Payload;
 use crate::stats::percentile;
 use crate::systems::{self, Shape, Store, System};
-use crate::workload::{Kind, PARTITION_PAYLOAD, PARTITIONS, Scale, WORKLOADS, noise};
+use crate::workload::{Kind, PARTITIONS, Scale, WORKLOADS};
 use crate::{partitions, process};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -18,8 +19,8 @@ use std::time::{Duration, Instant};
 
 /// Before each line that is meant for the parent: some libraries talk.
 pub(crate) const MARK: &str = "@compare ";
-/// Bytes of a batch.
-const BATCH: usize = 1 << 20;
+/// Bytes of a batch, and its records.
+const BATCH: (u64, usize) = (1 << 20, 1 << 10);
 /// Records of each log of `reopen-1000`, and how many at a time.
 const SHORT: (usize, usize) = (32, 4);
 /// Appends that a proof counts the syncs of.
@@ -90,6 +91,8 @@ pub(crate) fn main(job: &str) {
     // Without it no sync would be slower, and none counted.
     assert!(process::syncs().is_some(), "the library that makes syncs slower is not loaded");
     process::raise_descriptors();
+    // The floors write noise, whatever the records hold.
+    [kind.payload(), Payload::Noise(0)].into_iter().for_each(Payload::prepare);
     match job.phase {
         Phase::Turns => turns(&job, &system, kind),
         Phase::Point(point) => growth(&job, &system, point),
@@ -111,24 +114,27 @@ fn shape(kind: Kind, scale: &Scale) -> Shape {
     Shape { kind, logs, bytes: scale.long, keeps, prepared }
 }
 
-/// Fills the first log with batches of 1 KiB records.
-fn fill_long(store: &dyn Store, bytes: u64) {
-    let payload = noise(1 << 10);
-    let count = BATCH / payload.len();
-    store.batches(0, &payload, count, (bytes / BATCH as u64) as usize);
+/// Fills the first log with batches of records of about 1 KiB. Gives their exact bytes.
+fn fill_long(store: &dyn Store, payload: Payload, bytes: u64) -> usize {
+    let mut exact = 0;
+    let mut batches = (0..bytes / BATCH.0)
+        .map(|_| payload.take(BATCH.1))
+        .inspect(|records| exact += systems::bytes_of(records));
+    store.batches(0, &mut batches);
+    exact
 }
 
 fn turns(job: &Job, system: &System, kind: Kind) {
     let store = (system.open)(&job.dir, &shape(kind, &job.scale));
-    let store = &*store;
+    let (store, payload) = (&*store, kind.payload());
     let long = if system.slow_batches { job.scale.long / 64 } else { job.scale.long };
     match kind {
-        Kind::Batches => {
-            fill_long(store, long);
+        Kind::Batches { .. } => {
+            fill_long(store, payload, long);
             store.truncate();
         }
         Kind::Scan => {
-            fill_long(store, job.scale.long);
+            fill_long(store, payload, job.scale.long);
             store.rest();
             // Once without counting: from here on nobody's pages are colder.
             scan(store, &job.dir, 0);
@@ -143,21 +149,18 @@ fn turns(job: &Job, system: &System, kind: Kind) {
     let mut round = 0;
     while told() {
         let mut turn = match kind {
-            Kind::Single { payload } => {
-                single(store, &noise(payload), Duration::from_millis(job.scale.turn_ms))
-            }
+            Kind::Single { .. } => single(store, payload, Duration::from_millis(job.scale.turn_ms)),
             Kind::Writers { writers, slow } => {
                 let ms = if slow { job.scale.slow_turn_ms } else { job.scale.turn_ms };
-                let payload = noise(kind.payload());
-                let append = |writer: usize| store.append_as(writer, &payload);
+                let append = |writer: usize| store.append_as(writer, payload.next());
                 together(writers, Duration::from_millis(ms), drop, append)
             }
-            Kind::Logs { logs } => many_logs(store, logs, &job.scale),
+            Kind::Logs { logs } => many_logs(store, logs, payload, &job.scale),
             Kind::Partitions { is_paced } => {
                 let length = Duration::from_millis(job.scale.long_turn_ms);
                 partitions::turn(store, &job.dir, PARTITIONS, is_paced, length)
             }
-            Kind::Batches => batches(store, long),
+            Kind::Batches { .. } => batches(store, payload, long),
             Kind::Scan => scan(store, &job.dir, round),
             Kind::Reopen { .. } | Kind::NewLogs | Kind::Idle | Kind::Growth => {
                 unreachable!("other phases")
@@ -170,7 +173,7 @@ fn turns(job: &Job, system: &System, kind: Kind) {
         }
         say(&turn);
         // The parent waits for this line too: nobody else's turn begins while files are put back.
-        if kind == Kind::Batches {
+        if let Kind::Batches { .. } = kind {
             store.truncate();
         } else {
             store.rest();
@@ -182,19 +185,17 @@ fn turns(job: &Job, system: &System, kind: Kind) {
 
 /// A little of the same before it counts.
 fn warm(store: &dyn Store, kind: Kind, scale: &Scale) {
-    let short = Duration::from_millis(scale.turn_ms / 4);
+    let (payload, short) = (kind.payload(), Duration::from_millis(scale.turn_ms / 4));
     match kind {
-        Kind::Single { payload } => {
-            single(store, &noise(payload), short);
+        Kind::Single { .. } => {
+            single(store, payload, short);
         }
         Kind::Writers { writers, .. } => {
-            let payload = noise(kind.payload());
-            together(writers, short, drop, |writer| store.append_as(writer, &payload));
+            together(writers, short, drop, |writer| store.append_as(writer, payload.next()));
         }
         Kind::Logs { logs } => {
-            let payload = noise(kind.payload());
-            if store.swarm(logs, &payload, Instant::now() + short).is_none() {
-                together(logs, short, drop, |log| store.append(log, &payload));
+            if store.swarm(logs, payload, Instant::now() + short).is_none() {
+                together(logs, short, drop, |log| store.append(log, payload.next()));
             }
         }
         _ => {}
@@ -222,13 +223,13 @@ fn nanos(since: Instant) -> u32 {
     u32::try_from(since.elapsed().as_nanos()).unwrap_or(u32::MAX)
 }
 
-fn single(store: &dyn Store, payload: &[u8], length: Duration) -> Turn {
+fn single(store: &dyn Store, payload: Payload, length: Duration) -> Turn {
     let mut latencies = Vec::with_capacity(1 << 16);
     let syncs = process::syncs();
     let begun = Instant::now();
     while begun.elapsed() < length {
         let one = Instant::now();
-        store.append(0, payload);
+        store.append(0, payload.next());
         latencies.push(nanos(one));
     }
     tally(latencies, begun.elapsed().as_secs_f64(), syncs)
@@ -269,25 +270,26 @@ pub(crate) fn together(
     tally(latencies, seconds, syncs)
 }
 
-fn many_logs(store: &dyn Store, logs: usize, scale: &Scale) -> Turn {
-    let payload = noise(1 << 10);
+fn many_logs(store: &dyn Store, logs: usize, payload: Payload, scale: &Scale) -> Turn {
     let length = Duration::from_millis(scale.turn_ms);
     let begun = Instant::now();
-    if let Some(done) = store.swarm(logs, &payload, begun + length) {
+    if let Some(done) = store.swarm(logs, payload, begun + length) {
         let value = rate(done, begun.elapsed().as_secs_f64());
         return Turn { value, done, ..Turn::default() };
     }
-    together(logs, length, drop, |log| store.append(log, &payload))
+    together(logs, length, drop, |log| store.append(log, payload.next()))
 }
 
-fn batches(store: &dyn Store, long: u64) -> Turn {
-    let syncs = process::syncs();
+fn batches(store: &dyn Store, payload: Payload, long: u64) -> Turn {
+    let (syncs, written) = (process::syncs(), process::written());
     let begun = Instant::now();
-    fill_long(store, long);
+    let bytes = fill_long(store, payload, long) as f64;
     let seconds = begun.elapsed().as_secs_f64();
+    let share = (process::written() - written) as f64 / bytes;
     Turn {
-        value: long as f64 / 1e6 / seconds,
-        done: long / BATCH as u64,
+        value: bytes / 1e6 / seconds,
+        done: long / BATCH.0,
+        note: Some(format!("writes {share:.2} of the payload")),
         syncs: syncs.zip(process::syncs()).map(|(before, after)| after - before),
         ..Turn::default()
     }
@@ -348,14 +350,14 @@ fn reopen_shape(kind: Kind, scale: &Scale) -> Shape {
 fn fill(job: &Job, system: &System, kind: Kind) {
     let shape = reopen_shape(kind, &job.scale);
     let store = (system.open)(&job.dir, &shape);
-    let payload = noise(1 << 10);
+    let payload = kind.payload();
     let done = if shape.logs == 1 {
-        fill_long(&*store, job.scale.long);
-        job.scale.long / payload.len() as u64
+        fill_long(&*store, payload, job.scale.long);
+        job.scale.long / BATCH.0 * BATCH.1 as u64
     } else {
         systems::in_parallel(shape.logs, |log| {
             let (records, at_once) = SHORT;
-            (0..records / at_once).for_each(|_| store.batch(log, &payload, at_once));
+            (0..records / at_once).for_each(|_| store.batch(log, &payload.take(at_once)));
         });
         (shape.logs * SHORT.0) as u64
     };
@@ -365,13 +367,13 @@ fn fill(job: &Job, system: &System, kind: Kind) {
 }
 
 fn new_logs(job: &Job, system: &System) {
-    let (logs, payload) = (job.scale.new_logs, noise(PARTITION_PAYLOAD));
+    let (logs, payload) = (job.scale.new_logs, Kind::NewLogs.payload());
     let shape = Shape { logs, prepared: 0, ..shape(Kind::NewLogs, &job.scale) };
     let store = (system.open)(&job.dir, &shape);
     partitions::come_to_rest();
     process::sync_file_system(&job.dir);
     let (begun, requests) = (Instant::now(), process::device_requests(&job.dir));
-    systems::in_parallel(logs, |log| store.append_to_new(log, &payload));
+    systems::in_parallel(logs, |log| store.append_to_new(log, payload.next()));
     let (value, requests) =
         (begun.elapsed().as_secs_f64(), process::device_requests(&job.dir) - requests);
     say(&Turn {
@@ -395,8 +397,8 @@ fn open(job: &Job, system: &System, kind: Kind) {
 fn hold(job: &Job, system: &System, logs: usize) {
     let shape = Shape { logs, ..shape(Kind::Idle, &job.scale) };
     let store = (system.open)(&job.dir, &shape);
-    let payload = noise(Kind::Idle.payload());
-    systems::in_parallel(logs, |log| store.append(log, &payload));
+    let payload = Kind::Idle.payload();
+    systems::in_parallel(logs, |log| store.append(log, payload.next()));
     partitions::come_to_rest();
     let value = process::memory() as f64 / 1024.0;
     say(&Turn { value, done: logs as u64, ..Turn::default() });
@@ -407,22 +409,22 @@ fn growth(job: &Job, system: &System, point: usize) {
     let logs = point.checked_sub(job.scale.stored.len()).map_or(1, |point| job.scale.logs[point]);
     let shape = Shape { kind: Kind::Growth, logs, bytes: stored, keeps: true, prepared: 1 };
     let store = (system.open)(&job.dir, &shape);
-    fill_long(&*store, stored);
-    let payload = noise(1 << 10);
-    systems::in_parallel(logs, |log| store.append(log, &payload));
+    let payload = Kind::Growth.payload();
+    fill_long(&*store, payload, stored);
+    systems::in_parallel(logs, |log| store.append(log, payload.next()));
     process::sync_file_system(&job.dir);
-    single(&*store, &payload, Duration::from_millis(job.scale.turn_ms));
+    single(&*store, payload, Duration::from_millis(job.scale.turn_ms));
     say(&Turn::default());
     while told() {
-        say(&single(&*store, &payload, Duration::from_millis(job.scale.turn_ms)));
+        say(&single(&*store, payload, Duration::from_millis(job.scale.turn_ms)));
         say(&Turn::default());
     }
 }
 
 fn prove(job: &Job, system: &System, kind: Kind) {
     let store = (system.open)(&job.dir, &shape(kind, &job.scale));
-    let payload = noise(kind.payload());
-    (0..16).for_each(|_| store.append(0, &payload));
+    let payload = kind.payload();
+    (0..16).for_each(|_| store.append(0, payload.next()));
     // These paths are not there: a call that a trace shows.
     let mark = |path: &str| {
         let path = std::ffi::CString::new(path).unwrap();
@@ -430,7 +432,7 @@ fn prove(job: &Job, system: &System, kind: Kind) {
         unsafe { libc::access(path.as_ptr(), libc::F_OK) };
     };
     mark(PROOF_BEGINS);
-    (0..PROOF).for_each(|_| store.append(0, &payload));
+    (0..PROOF).for_each(|_| store.append(0, payload.next()));
     mark(PROOF_ENDS);
     say(&Turn { done: PROOF as u64, ..Turn::default() });
 }

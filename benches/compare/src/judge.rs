@@ -106,7 +106,7 @@ pub(crate) fn reference(kind: Kind) -> (Against, &'static str) {
         Kind::Single { .. } | Kind::Writers { .. } | Kind::Logs { .. } => {
             (Against::Best(&[BUFFERED]), BUFFERED)
         }
-        Kind::Batches => (
+        Kind::Batches { .. } => (
             Against::Best(&["floor-direct-written", "floor-dsync-written"]),
             "the better direct floor",
         ),

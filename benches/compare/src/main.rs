@@ -4,9 +4,11 @@
 
 mod child;
 mod files;
+mod jobs;
 mod judge;
 mod machine;
 mod partitions;
+mod payloads;
 mod plot;
 mod process;
 mod prove;
@@ -72,7 +74,7 @@ fn chosen<'a>(only: &[String]) -> Result<Vec<&'a Workload>, String> {
             return Err(format!("{name}: expected one of {}", known.join(", ")));
         }
     }
-    let wanted = |of: &&Workload| only.is_empty() || only.iter().any(|name| name == of.id);
+    let wanted = |of: &&Workload| only.is_empty() || only.iter().any(|name| of.is_chosen_by(name));
     Ok(WORKLOADS.iter().filter(wanted).collect())
 }
 

@@ -3,7 +3,7 @@
 use crate::child::{Turn, together};
 use crate::process;
 use crate::systems::Store;
-use crate::workload::{PARTITION_PAYLOAD, noise};
+use crate::workload::Kind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub(crate) fn turn(
     length: Duration,
 ) -> Turn {
     let (payload, requests, begun) =
-        (noise(PARTITION_PAYLOAD), process::device_requests(dir), Instant::now());
+        (Kind::Partitions { is_paced }.payload(), process::device_requests(dir), Instant::now());
     let pause = |log: usize| {
         if is_paced {
             let phase =
@@ -44,7 +44,7 @@ pub(crate) fn turn(
             std::thread::sleep(PACE - Duration::from_nanos(phase as u64));
         }
     };
-    let turn = together(logs, length, pause, |log| store.append(log, &payload));
+    let turn = together(logs, length, pause, |log| store.append(log, payload.next()));
     let (done, afterwards) = (turn.done as f64, come_to_rest().as_secs_f64());
     process::sync_file_system(dir);
     let requests = (process::device_requests(dir) - requests) as f64 / done;

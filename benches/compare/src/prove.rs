@@ -3,7 +3,7 @@
 use crate::child::{Job, PROOF, PROOF_BEGINS, PROOF_ENDS, Phase};
 use crate::run::{self, Scratch, Setting, answer};
 use crate::systems::{Role, System};
-use crate::workload::{Kind, Workload};
+use crate::workload::Workload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::BufReader;
@@ -99,14 +99,14 @@ pub(crate) fn run(
     found.map_err(|error| format!("--prove needs strace: {error}"))?;
     let mut report = format!(
         "Syncing system calls of {PROOF} durable appends of {} bytes by one writer, as strace sees them\n\n{:28} {:>8} {:>8}\n",
-        of.kind.payload(),
+        of.kind.payload().next().len(),
         "system",
         "appends",
         "syncs"
     );
     let mut fine = true;
     for system in systems {
-        if (system.leaves_out)(Kind::Single { payload: of.kind.payload() }).is_some() {
+        if (system.leaves_out)(of.kind).is_some() {
             continue;
         }
         let scratch = Scratch::new(setting, &format!("prove-{}", system.name));

@@ -1,9 +1,9 @@
 //! What is measured, and what is asked of the engine. Pure: sizes, names and bounds, no I/O.
 
+use crate::payloads::{Payload, pair_of};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const PARTITIONS: usize = 500;
-pub(crate) const PARTITION_PAYLOAD: usize = 200;
 
 /// What a workload does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub(crate) enum Kind {
     /// Many writers of one log, each of which waits for its own record.
     Writers { writers: usize, slow: bool },
     /// Batches of 1 MiB, each durable before the one after the next.
-    Batches,
+    Batches { has_jobs: bool },
     /// All of a log, with checksums.
     Scan,
     /// As many logs, one writer each.
@@ -31,12 +31,14 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Payload of a record in bytes.
-    pub(crate) fn payload(self) -> usize {
+    /// What its records hold.
+    pub(crate) fn payload(self) -> Payload {
         match self {
-            Self::Single { payload } => payload,
-            Self::Idle => 16,
-            _ => 1 << 10,
+            Self::Single { payload } => Payload::Noise(payload),
+            Self::Batches { has_jobs: true } => Payload::Job,
+            Self::Partitions { .. } | Self::NewLogs => Payload::Noise(200),
+            Self::Idle => Payload::Noise(16),
+            _ => Payload::Noise(1 << 10),
         }
     }
 
@@ -46,7 +48,7 @@ impl Kind {
             Self::Single { .. } | Self::Writers { .. } | Self::Logs { .. } | Self::Growth => {
                 "appends/s"
             }
-            Self::Batches | Self::Scan => "MB/s",
+            Self::Batches { .. } | Self::Scan => "MB/s",
             Self::Partitions { is_paced: false } => "appends/s",
             Self::Partitions { is_paced: true } => "requests/1000",
             Self::Reopen { .. } | Self::NewLogs => "s",
@@ -85,6 +87,12 @@ pub(crate) struct Workload {
     pub(crate) says: &'static str,
 }
 
+impl Workload {
+    pub(crate) fn is_chosen_by(&self, name: &str) -> bool {
+        pair_of(self.id) == pair_of(name)
+    }
+}
+
 const fn workload(id: &'static str, kind: Kind, says: &'static str) -> Workload {
     Workload { id, kind, says }
 }
@@ -119,7 +127,16 @@ pub(crate) const WORKLOADS: &[Workload] = &[
         Kind::Writers { writers: 64, slow: true },
         "as writers-64, each sync 2 ms slower",
     ),
-    workload("batches-1g", Kind::Batches, "1 KiB records in batches of 1 MiB, each batch durable"),
+    workload(
+        "batches-1g",
+        Kind::Batches { has_jobs: false },
+        "1 KiB records in batches of 1 MiB, each batch durable",
+    ),
+    workload(
+        "batches-1g-jobs",
+        Kind::Batches { has_jobs: true },
+        "the same with jobs in JSON, and with the peers' compression",
+    ),
     workload("scan-1g", Kind::Scan, "reads all 1 KiB records of a log, with checksums"),
     workload("logs-64", Kind::Logs { logs: 64 }, "64 logs, one writer each, 1 KiB, each durable"),
     workload(
@@ -298,14 +315,15 @@ pub(crate) const TARGETS: &[&[Target]] = &[
     ],
 ];
 
-/// Bytes that do not compress.
-pub(crate) fn noise(len: usize) -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut step = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()[3]
-    };
-    (0..len).map(|_| step()).collect()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_run_only_beside_noise() {
+        for name in ["batches-1g", "batches-1g-jobs"] {
+            let chosen = WORKLOADS.iter().filter(|of| of.is_chosen_by(name)).map(|of| of.id);
+            assert!(chosen.eq(["batches-1g", "batches-1g-jobs"]));
+        }
+    }
 }

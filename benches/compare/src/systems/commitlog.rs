@@ -56,9 +56,9 @@ impl Store for Commitlog {
         one.flush();
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
+    fn batch(&self, log: usize, records: &[&[u8]]) {
         let mut batch = MessageBuf::default();
-        (0..count).for_each(|_| batch.push(payload).unwrap());
+        records.iter().for_each(|record| batch.push(record).unwrap());
         let mut one = self.logs[log].lock().unwrap();
         one.log.append(&mut batch).unwrap();
         one.flush();

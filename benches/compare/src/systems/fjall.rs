@@ -3,8 +3,10 @@
 //! write. All logs are in one keyspace, the cheapest there: keys are log and number.
 
 use super::{Role, Scanned, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::config::CompressionPolicy;
+use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,9 +25,15 @@ fn key(log: usize, number: u64) -> [u8; 12] {
 }
 
 fn open(dir: &Path, shape: &Shape) -> Box<dyn Store> {
-    let database =
-        Database::builder(dir.join("fjall")).manual_journal_persist(true).open().unwrap();
-    let records = database.keyspace("records", KeyspaceCreateOptions::default).unwrap();
+    let compression = match shape.kind.payload() {
+        Payload::Job => CompressionType::Lz4,
+        Payload::Noise(_) => CompressionType::None,
+    };
+    let builder = Database::builder(dir.join("fjall")).journal_compression(compression);
+    let database = builder.manual_journal_persist(true).open().unwrap();
+    let policy = CompressionPolicy::all(compression);
+    let options = || KeyspaceCreateOptions::default().data_block_compression_policy(policy);
+    let records = database.keyspace("records", options).unwrap();
     let next = (0..shape.logs).map(|_| AtomicU64::new(0)).collect();
     Box::new(Fjall { database, records, next })
 }
@@ -37,11 +45,11 @@ impl Store for Fjall {
         self.database.persist(PersistMode::SyncData).unwrap();
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        let first = self.next[log].fetch_add(count as u64, Ordering::Relaxed);
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        let first = self.next[log].fetch_add(records.len() as u64, Ordering::Relaxed);
         let mut batch = self.database.batch().durability(Some(PersistMode::SyncData));
-        for number in first..first + count as u64 {
-            batch.insert(&self.records, key(log, number), payload);
+        for (number, &record) in (first..).zip(records) {
+            batch.insert(&self.records, key(log, number), record);
         }
         batch.commit().unwrap();
     }
@@ -83,7 +91,7 @@ pub(crate) fn systems() -> Vec<System> {
         name: "fjall",
         role: Role::Peer,
         package: Some("fjall"),
-        mode: "insert, persist(SyncData); batches with durability(SyncData); one keyspace, no compression",
+        mode: "insert, persist(SyncData); batches with durability(SyncData); one keyspace, LZ4 only for jobs",
         durable: true,
         unchecked: None,
         few_logs: false,

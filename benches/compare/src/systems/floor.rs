@@ -3,6 +3,7 @@
 use super::merged::Merged;
 use super::raw::{Raw, State, Way};
 use super::{Role, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use std::path::Path;
 
@@ -15,21 +16,16 @@ impl Store for Floor {
         self.files[log].append(payload);
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        self.files[log].append_alone(&payload.repeat(count));
-    }
-
-    fn batches(&self, log: usize, payload: &[u8], count: usize, batches: usize) {
-        // What is written was there before: this is the disk, not the copying.
-        let bytes = payload.repeat(count);
-        (0..batches).for_each(|_| self.files[log].append_alone(&bytes));
+    /// As many bytes, which are in one piece already: this is the disk, not the copying.
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        self.files[log].append_alone(Payload::Noise(super::bytes_of(records)).next());
     }
 }
 
 fn open(dir: &Path, shape: &Shape, way: Way, state: State) -> Box<dyn Store> {
     let len = match (state, shape.kind) {
         // As many bytes as a main segment of the engine has; or of a batch workload all, so that it is sequential.
-        (State::Written, Kind::Batches) => shape.bytes,
+        (State::Written, Kind::Batches { .. }) => shape.bytes,
         (State::Written, Kind::Logs { .. }) => u64::from(super::FILE_OF_MANY),
         (State::Written, _) => 64 << 20,
         // More than any workload appends; nothing is written to most of it.
@@ -51,7 +47,9 @@ fn leaves_out_others(kind: Kind) -> Option<&'static str> {
 
 fn leaves_out(kind: Kind) -> Option<&'static str> {
     match kind {
-        Kind::Single { .. } | Kind::Writers { .. } | Kind::Logs { .. } | Kind::Batches => None,
+        Kind::Single { .. } | Kind::Writers { .. } | Kind::Logs { .. } | Kind::Batches { .. } => {
+            None
+        }
         Kind::Scan => Some("measured beside each system, on its own files"),
         _ => Some("has no such thing"),
     }

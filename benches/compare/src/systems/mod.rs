@@ -16,6 +16,7 @@ mod uring;
 #[cfg(feature = "peers")]
 mod walrus;
 
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -64,13 +65,13 @@ pub(crate) trait Store: Send + Sync {
         self.append(log, payload);
     }
 
-    /// As many of the same record, all durable when this returns.
-    fn batch(&self, log: usize, payload: &[u8], count: usize);
+    /// Records that are all durable when this returns.
+    fn batch(&self, log: usize, records: &[&[u8]]);
 
-    /// As many batches one after the other, durable when this returns. Where a system can stage one while another is on
+    /// Batches one after the other, durable when this returns. Where a system can stage one while another is on
     /// its way, it does so with one.
-    fn batches(&self, log: usize, payload: &[u8], count: usize, batches: usize) {
-        (0..batches).for_each(|_| self.batch(log, payload, count));
+    fn batches(&self, log: usize, batches: &mut dyn Iterator<Item = Vec<&[u8]>>) {
+        batches.for_each(|records| self.batch(log, &records));
     }
 
     /// All records of the first log.
@@ -95,7 +96,7 @@ pub(crate) trait Store: Send + Sync {
     }
 
     /// Appends to all logs at once in its own way until then, and says how many; where a thread for each log is not the way.
-    fn swarm(&self, _logs: usize, _payload: &[u8], _until: Instant) -> Option<u64> {
+    fn swarm(&self, _logs: usize, _payload: Payload, _until: Instant) -> Option<u64> {
         None
     }
 }
@@ -168,6 +169,10 @@ impl System {
             lock.split_once(&format!("name = \"{}\"\nversion = \"", self.package?))?;
         Some(behind.split_once('"')?.0.to_owned())
     }
+}
+
+pub(crate) fn bytes_of(records: &[&[u8]]) -> usize {
+    records.iter().map(|record| record.len()).sum()
 }
 
 /// Every file below a directory, with its length.

@@ -2,6 +2,7 @@
 //! commit at the same time). A batch is one entry of many chunks.
 
 use super::{Role, Scanned, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use okaywal::{
     Configuration, Entry, EntryId, LogManager, ReadChunkResult, SegmentReader, WriteAheadLog,
@@ -91,10 +92,10 @@ fn open(dir: &Path, shape: &Shape) -> Box<dyn Store> {
     };
     if shape.prepared > 0 {
         // Through three files, so that those that follow were used before.
-        let payload = vec![0x5a; 256 << 10];
+        let payload = Payload::Noise(256 << 10);
         let bytes: u64 = if shape.logs == 1 { 192 << 20 } else { 24 << 20 };
         for log in 0..shape.prepared {
-            (0..bytes / (1 << 20)).for_each(|_| okaywal.batch(log, &payload, 4));
+            (0..bytes / (1 << 20)).for_each(|_| okaywal.batch(log, &payload.take(4)));
         }
     }
     Box::new(okaywal)
@@ -122,12 +123,12 @@ impl Store for Okaywal {
         entry.commit().unwrap();
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
+    fn batch(&self, log: usize, records: &[&[u8]]) {
         let wal = self.wal(log);
         let mut entry = wal.begin_entry().unwrap();
-        (0..count).for_each(|_| {
-            entry.write_chunk(payload).unwrap();
-        });
+        for record in records {
+            entry.write_chunk(record).unwrap();
+        }
         entry.commit().unwrap();
     }
 

@@ -1,6 +1,7 @@
 //! This engine.
 
 use super::{Role, Scanned, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use plimsoll::limits::Size;
 use plimsoll::permit::Decision;
@@ -29,7 +30,7 @@ pub(crate) fn name(log: usize) -> LogName {
 /// Default options, but for batches at least as many spares as are written: the floors have files for all of it, too.
 fn with_spares(shape: &Shape) -> NodeOptions {
     let mut options = NodeOptions::default();
-    if shape.kind == Kind::Batches {
+    if let Kind::Batches { .. } = shape.kind {
         let cap = &mut options.limits.pool.budget_cap;
         *cap = Size(cap.0.max(2 * shape.bytes));
     }
@@ -62,11 +63,13 @@ fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<Engine> {
 
 /// Until it is in a file of full size: what is measured is not the first steps of a new log.
 fn grow(log: &Log) {
-    let payload = vec![0x5a; 64 << 10];
-    let batch = [NewRecord::new(&payload); 16];
     while log.segments().last().is_none_or(|last| last.class != SizeClass::Main) {
-        log.publish(WriteClass::Publish, &batch).unwrap();
+        log.publish(WriteClass::Publish, &new_records(&Payload::Noise(64 << 10).take(16))).unwrap();
     }
+}
+
+fn new_records<'a>(payloads: &[&'a [u8]]) -> Vec<NewRecord<'a>> {
+    payloads.iter().map(|payload| NewRecord::new(payload)).collect()
 }
 
 impl Engine {
@@ -125,22 +128,22 @@ impl Store for Engine {
         log.publish(WriteClass::Publish, &[NewRecord::new(payload)]).unwrap();
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        let batch = vec![NewRecord::new(payload); count];
-        self.logs[log].publish(WriteClass::Publish, &batch).unwrap();
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        self.logs[log].publish(WriteClass::Publish, &new_records(records)).unwrap();
     }
 
-    fn batches(&self, log: usize, payload: &[u8], count: usize, batches: usize) {
+    fn batches(&self, log: usize, batches: &mut dyn Iterator<Item = Vec<&[u8]>>) {
         // In quarters, of which seven are under way: 2 MiB may be, with headers, and what is staged while a commit is written
         // goes into the next one.
-        let quarter = vec![NewRecord::new(payload); count / 4];
         let mut under_way = VecDeque::new();
-        for _ in 0..batches * 4 {
-            let ticket = self.stage(log, &quarter);
-            ticket.start();
-            under_way.push_back(ticket);
-            if under_way.len() == 7 {
-                under_way.pop_front().unwrap().wait().unwrap();
+        for records in batches {
+            for quarter in records.chunks(records.len() / 4) {
+                let ticket = self.stage(log, &new_records(quarter));
+                ticket.start();
+                under_way.push_back(ticket);
+                if under_way.len() == 7 {
+                    under_way.pop_front().unwrap().wait().unwrap();
+                }
             }
         }
         for ticket in under_way {
@@ -209,7 +212,7 @@ fn leaves_out(_: Kind) -> Option<&'static str> {
 
 /// What differs only where more is written than there are spares.
 fn leaves_out_but_batches(kind: Kind) -> Option<&'static str> {
-    (kind != Kind::Batches).then_some("as plimsoll")
+    (!matches!(kind, Kind::Batches { .. })).then_some("as plimsoll")
 }
 
 /// Of what is the same whichever way commits are written, one is enough.

@@ -1,7 +1,8 @@
 //! raft-engine: a write with `sync`, which writers of any group share; a log is a raft group. Files are filled beforehand and
-//! serve again, as its settings allow; compression is off, as the payload is noise.
+//! serve again, as its settings allow; compression is on for jobs, and off for noise.
 
 use super::{Role, Scanned, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
@@ -34,14 +35,16 @@ fn open(dir: &Path, shape: &Shape, engines: usize) -> Box<dyn Store> {
     let config = |engine: usize| {
         let mut config = Config {
             dir: dir.join(format!("engine-{engine}")).to_str().unwrap().to_owned(),
-            batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(file),
             ..Config::default()
         };
+        if shape.kind.payload() != Payload::Job {
+            config.batch_compression_threshold = ReadableSize(0);
+        }
         if shape.prepared > 0 {
             let (file, hold) = match shape.kind {
                 // What is truncated serves again only above this threshold.
-                Kind::Batches => (file, (shape.bytes / 4 * 3).max(file)),
+                Kind::Batches { .. } => (file, (shape.bytes / 4 * 3).max(file)),
                 _ if engines > 1 => {
                     (u64::from(super::FILE_OF_MANY), u64::from(super::FILE_OF_MANY))
                 }
@@ -78,16 +81,16 @@ impl Raft {
         }
     }
 
-    fn write(&self, log: usize, payload: &[u8], count: usize) {
+    fn write(&self, log: usize, records: &[&[u8]]) {
         let (engine, group) = self.of(log);
-        let first = self.next[log].fetch_add(count as u64, Ordering::Relaxed);
-        let entry = |index: u64| {
+        let first = self.next[log].fetch_add(records.len() as u64, Ordering::Relaxed);
+        let entry = |(index, payload): (u64, &&[u8])| {
             let mut value = Vec::with_capacity(INDEX + payload.len());
             value.extend_from_slice(&index.to_be_bytes());
             value.extend_from_slice(payload);
             BytesValue { value, ..BytesValue::default() }
         };
-        let entries: Vec<_> = (first..first + count as u64).map(entry).collect();
+        let entries: Vec<_> = (first..).zip(records).map(entry).collect();
         let mut batch = LogBatch::with_capacity(1);
         batch.add_entries::<Records>(group, &entries).unwrap();
         engine.write(&mut batch, true).unwrap();
@@ -109,16 +112,16 @@ impl Raft {
 
 impl Store for Raft {
     fn append(&self, log: usize, payload: &[u8]) {
-        self.write(log, payload, 1);
+        self.write(log, &[payload]);
     }
 
     /// Entries of a group must be written in their order, so that writers who do not wait for each other have a group each.
     fn append_as(&self, writer: usize, payload: &[u8]) {
-        self.write(writer, payload, 1);
+        self.write(writer, &[payload]);
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        self.write(log, payload, count);
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        self.write(log, records);
     }
 
     fn scan(&self) -> Scanned {
@@ -168,7 +171,7 @@ pub(crate) fn systems() -> Vec<System> {
             name: "raft-engine",
             role: Role::Peer,
             package: Some("raft-engine"),
-            mode: "write with sync, a group for each log or writer; files of 64 MiB, filled beforehand; no compression",
+            mode: "write with sync, a group for each log or writer; files of 64 MiB, filled beforehand; LZ4 only for jobs",
             durable: true,
             unchecked: Some("checks its index of them, not the records"),
             few_logs: false,

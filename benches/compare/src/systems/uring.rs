@@ -2,6 +2,7 @@
 
 use super::raw::{Raw, State, Way};
 use super::{Role, Shape, Store, System};
+use crate::payloads::Payload;
 use crate::workload::Kind;
 use io_uring::{IoUring, opcode, squeue, types};
 use std::os::fd::AsRawFd;
@@ -63,14 +64,14 @@ impl Store for Floor {
         }
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        self.append(log, &payload.repeat(count));
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        self.append(log, &records.concat());
     }
 
-    fn swarm(&self, logs: usize, payload: &[u8], until: Instant) -> Option<u64> {
+    fn swarm(&self, logs: usize, payload: Payload, until: Instant) -> Option<u64> {
         let mut ring = self.0.lock().unwrap();
         (0..logs).for_each(|log| {
-            ring.push(log, payload);
+            ring.push(log, payload.next());
         });
         let (mut under_way, mut total) = (logs, 0);
         let mut done = Vec::new();
@@ -81,7 +82,7 @@ impl Store for Floor {
             let goes_on = Instant::now() < until;
             for log in done.drain(..) {
                 if goes_on {
-                    ring.push(log, payload);
+                    ring.push(log, payload.next());
                     under_way += 1;
                 }
             }

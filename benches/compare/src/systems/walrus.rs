@@ -28,8 +28,8 @@ impl Store for Topics {
         self.walrus.append_for_topic(&self.topics[log], payload).unwrap();
     }
 
-    fn batch(&self, log: usize, payload: &[u8], count: usize) {
-        self.walrus.batch_append_for_topic(&self.topics[log], &vec![payload; count]).unwrap();
+    fn batch(&self, log: usize, records: &[&[u8]]) {
+        self.walrus.batch_append_for_topic(&self.topics[log], records).unwrap();
     }
 
     fn count(&self, log: usize) -> Option<u64> {
