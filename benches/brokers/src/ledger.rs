@@ -1,18 +1,24 @@
-//! Makes the messages of a turn, and checks that each arrives once and unchanged. Pure.
+//! Makes the messages of a turn, and checks that each arrives once and unchanged.
 
+use crate::payloads::Payload;
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use std::sync::Mutex;
 use std::time::Instant;
 
-/// A message is its number and then a piece of noise. The pieces differ, so that nothing compresses.
-const PIECES: usize = 256;
+/// A message is its number, in so many bytes, and then a payload.
+const NUMBER: usize = size_of::<u64>();
 
 pub(crate) struct Ledger {
-    size: usize,
-    noise: Vec<u8>,
-    /// When each message was made, until it arrives.
-    made: Mutex<Vec<Option<Instant>>>,
+    payload: Payload,
+    made: Mutex<Made>,
+}
+
+#[derive(Default)]
+struct Made {
+    /// The payload of each message and when it was made, until it arrives.
+    messages: Vec<Option<(&'static [u8], Instant)>>,
+    bytes: usize,
 }
 
 pub(crate) fn micros(from: Instant, to: Instant) -> u32 {
@@ -20,40 +26,48 @@ pub(crate) fn micros(from: Instant, to: Instant) -> u32 {
 }
 
 impl Ledger {
-    pub(crate) fn new(seed: u64, size: usize) -> Self {
-        let mut noise = vec![0; (size - size_of::<u64>()) * PIECES];
-        fastrand::Rng::with_seed(seed).fill(&mut noise);
-        Self { size, noise, made: Mutex::default() }
-    }
-
-    fn piece(&self, number: usize) -> &[u8] {
-        let len = self.noise.len() / PIECES;
-        &self.noise[number % PIECES * len..][..len]
+    /// The size of noise is that of the whole message.
+    pub(crate) fn new(payload: Payload) -> Self {
+        let payload = match payload {
+            Payload::Noise(size) => Payload::Noise(size - NUMBER),
+            Payload::Job => Payload::Job,
+        };
+        payload.prepare();
+        Self { payload, made: Mutex::default() }
     }
 
     /// How many messages were made.
     pub(crate) fn count(&self) -> usize {
-        self.made.lock().unwrap().len()
+        self.made.lock().unwrap().messages.len()
+    }
+
+    /// Of all messages that were made.
+    pub(crate) fn bytes(&self) -> usize {
+        self.made.lock().unwrap().bytes
     }
 
     pub(crate) fn make(&self, count: usize, now: Instant) -> Vec<Bytes> {
+        let payloads = self.payload.take(count);
         let mut made = self.made.lock().unwrap();
-        let numbers = made.len()..made.len() + count;
-        made.resize(numbers.end, Some(now));
+        let first = made.messages.len() as u64;
+        made.messages.extend(payloads.iter().map(|&payload| Some((payload, now))));
+        made.bytes += payloads.iter().map(|payload| NUMBER + payload.len()).sum::<usize>();
         drop(made);
-        numbers
-            .map(|number| [&(number as u64).to_be_bytes(), self.piece(number)].concat().into())
+        (first..)
+            .zip(payloads)
+            .map(|(number, payload)| [&number.to_be_bytes(), payload].concat().into())
             .collect()
     }
 
     /// Returns the microseconds since the message was made.
-    pub(crate) fn arrive(&self, mut payload: &[u8], now: Instant) -> Result<u32> {
-        ensure!(payload.len() == self.size, "a message came with {} bytes", payload.len());
-        let number = usize::try_from(payload.get_u64())?;
-        ensure!(payload == self.piece(number), "a message was changed, or is of an earlier turn");
-        let mut made = self.made.lock().unwrap();
-        let made = made.get_mut(number).context("a message came that nobody published")?;
-        Ok(micros(made.take().context("a message came twice")?, now))
+    pub(crate) fn arrive(&self, message: &[u8], now: Instant) -> Result<u32> {
+        let (number, payload) = message.split_first_chunk().context("a message was cut short")?;
+        let number = usize::try_from(u64::from_be_bytes(*number))?;
+        let found = self.made.lock().unwrap().messages.get_mut(number).map(Option::take);
+        let found = found.context("a message came that nobody published")?;
+        let (sent, made) = found.context("a message came twice")?;
+        ensure!(payload == sent, "a message was changed, or is of an earlier turn");
+        Ok(micros(made, now))
     }
 }
 
@@ -62,27 +76,33 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    const SIZE: usize = 1024;
+    const PAYLOADS: [Payload; 2] = [Payload::Noise(1024), Payload::Job];
 
     #[test]
     fn a_message_arrives_once() {
-        let (ledger, now) = (Ledger::new(1, SIZE), Instant::now());
-        let messages = [ledger.make(300, now), ledger.make(1, now)].concat();
-        assert_eq!(ledger.count(), 301);
-        for message in messages.iter().rev() {
-            assert_eq!(ledger.arrive(message, now + Duration::from_micros(7)).unwrap(), 7);
-            assert!(ledger.arrive(message, now).is_err());
+        for payload in PAYLOADS {
+            let (ledger, now) = (Ledger::new(payload), Instant::now());
+            let messages = [ledger.make(300, now), ledger.make(1, now)].concat();
+            assert_eq!((ledger.count(), ledger.bytes()), (301, messages.concat().len()));
+            for message in messages.iter().rev() {
+                assert_eq!(ledger.arrive(message, now + Duration::from_micros(7)).unwrap(), 7);
+                assert!(ledger.arrive(message, now).is_err());
+            }
         }
     }
 
     #[test]
     fn what_was_not_published_is_refused() {
-        let (ledger, now) = (Ledger::new(1, SIZE), Instant::now());
-        let mut message = ledger.make(1, now)[0].to_vec();
-        assert!(ledger.arrive(&message[..3], now).is_err());
-        assert!(Ledger::new(1, SIZE).arrive(&message, now).is_err());
-        assert!(ledger.arrive(&Ledger::new(2, SIZE).make(1, now)[0], now).is_err());
-        message[SIZE - 1] ^= 1;
-        assert!(ledger.arrive(&message, now).is_err());
+        for payload in PAYLOADS {
+            let (ledger, now) = (Ledger::new(payload), Instant::now());
+            let messages = ledger.make(3, now);
+            assert!(ledger.arrive(&messages[0][..3], now).is_err());
+            assert!(Ledger::new(payload).arrive(&messages[0], now).is_err());
+            assert!(ledger.arrive(&Ledger::new(payload).make(1, now)[0], now).is_err());
+            assert!(ledger.arrive(&messages[1][..100], now).is_err());
+            let mut changed = messages[2].to_vec();
+            *changed.last_mut().unwrap() ^= 1;
+            assert!(ledger.arrive(&changed, now).is_err());
+        }
     }
 }

@@ -19,8 +19,12 @@ mod table;
 mod turn;
 mod usage;
 
+#[path = "../../compare/src/jobs.rs"]
+mod jobs;
 #[path = "../../compare/src/machine.rs"]
 mod machine;
+#[path = "../../compare/src/payloads.rs"]
+mod payloads;
 #[allow(dead_code, reason = "the engine's comparison uses more of it")]
 #[path = "../../compare/src/process.rs"]
 mod process;

@@ -148,9 +148,17 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 30);
-        assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 18);
-        assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 2);
+        assert_eq!(parse("").unwrap().parts().count(), 34);
+        assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 22);
+        assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 4);
+    }
+
+    #[test]
+    fn jobs_run_only_beside_noise() {
+        for line in ["--only batches:each", "--only batches-jobs:each"] {
+            let options = parse(line).unwrap();
+            assert!(options.parts().map(|(row, _)| row.id).eq(["batches", "batches-jobs"]));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::disks::Disks;
 use crate::leaders;
 use crate::ledger::Ledger;
+use crate::payloads::Payload;
 use crate::server::Server;
 use crate::systems::System;
 use anyhow::Result;
@@ -72,7 +73,8 @@ pub(crate) async fn syncs(system: &Arc<dyn System>, disks: &Disks) -> Result<Syn
     admin.declare("proof").await?;
     let leaders = Arc::new(leaders::wait(&**system, &server, &["proof".to_owned()]).await?);
     let client = leaders::connect(system, &server, &leaders, 1).await?;
-    let (publisher, ledger) = (client.publisher("proof").await?, Ledger::new(0, 1 << 10));
+    let (publisher, ledger) =
+        (client.publisher("proof").await?, Ledger::new(Payload::Noise(1 << 10)));
     // The first one may make files, and sync for that.
     publisher.publish(ledger.make(1, Instant::now())).await?;
     let before = counts()?;

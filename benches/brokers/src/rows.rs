@@ -1,5 +1,6 @@
 //! What is measured, and what is asked of Plimsoll.
 
+use crate::payloads::{Payload, pair_of};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The most messages that a consumer holds without having acknowledged them.
@@ -18,9 +19,9 @@ const MAIN_ROWS: [&str; 7] = [
     "batches",
     "drain",
 ];
-/// Messages a second to all unread queues together, and their bytes: enough for Plimsoll to move some in each turn.
+/// Messages a second to all unread queues together, and what they hold: enough for Plimsoll to move some in each turn.
 pub(crate) const UNREAD_RATE: usize = 1_000;
-pub(crate) const UNREAD_SIZE: usize = 16 << 10;
+pub(crate) const UNREAD: Payload = Payload::Noise(16 << 10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Clients {
@@ -61,8 +62,7 @@ pub(crate) struct Row {
     pub(crate) queues: usize,
     /// How many messages a publisher sends before it waits for their confirms.
     pub(crate) batch: usize,
-    /// The bytes of a message.
-    pub(crate) size: usize,
+    pub(crate) payload: Payload,
     /// Messages a second, for [`Kind::Latency`].
     pub(crate) rate: usize,
     /// Further queues, each with a publisher, in which a backlog grows.
@@ -89,9 +89,9 @@ impl Row {
     /// Whether this is its name, or that of a set with it.
     pub(crate) fn is_in(&self, name: &str) -> bool {
         match name {
-            "main" => MAIN_ROWS.contains(&self.id),
+            "main" => MAIN_ROWS.contains(&pair_of(self.id)),
             "latency" => self.kind == Kind::Latency,
-            id => self.id == id,
+            id => pair_of(self.id) == pair_of(id),
         }
     }
 
@@ -105,6 +105,7 @@ impl Row {
     }
 }
 
+const LARGE: Payload = Payload::Noise(64 << 10);
 const ONE: Row = Row {
     id: "publish-1",
     title: "1 publisher",
@@ -113,7 +114,7 @@ const ONE: Row = Row {
     consumers: 0,
     queues: 1,
     batch: 1,
-    size: 1 << 10,
+    payload: Payload::Noise(1 << 10),
     rate: 0,
     unread: 0,
     target: [1.0, 1.0],
@@ -126,7 +127,7 @@ const BATCHES: Row = Row { publishers: 4, batch: 100, target: [3.3, 1.5], ..ONE 
 const DRAIN: Row = Row { kind: Kind::Drain, consumers: 16, target: [1.2, 1.2], ..BATCHES };
 const PACED: Row = Row { kind: Kind::Latency, rate: 2_000, ..FLOWS };
 
-pub(crate) const ROWS: [Row; 16] = [
+pub(crate) const ROWS: [Row; 18] = [
     ONE,
     Row { id: "publish-16", title: "16 publishers", publishers: 16, target: [1.2, 1.0], ..ONE },
     Row { id: "publish-64", title: "64 publishers", publishers: 64, target: [2.2, 1.0], ..ONE },
@@ -142,15 +143,23 @@ pub(crate) const ROWS: [Row; 16] = [
         ..THOUSAND
     },
     Row { id: "batches", title: "batches of 100", ..BATCHES },
+    Row {
+        id: "batches-jobs",
+        title: "batches of 100 jobs in JSON",
+        payload: Payload::Job,
+        target: [2.5, 2.5],
+        ..BATCHES
+    },
     Row { id: "drain", title: "draining a backlog", ..DRAIN },
+    Row { id: "drain-jobs", title: "draining jobs in JSON", payload: Payload::Job, ..DRAIN },
     Row {
         id: "publish-16-large",
         title: "16 publishers, 64 KiB",
         publishers: 16,
-        size: 64 << 10,
+        payload: LARGE,
         ..ONE
     },
-    Row { id: "flow-16-large", title: "16 and 16, 64 KiB", size: 64 << 10, ..FLOW },
+    Row { id: "flow-16-large", title: "16 and 16, 64 KiB", payload: LARGE, ..FLOW },
     Row {
         id: "latency-100",
         title: "100 a second, 1 consumer",

@@ -3,6 +3,7 @@
 use crate::calls::Calls;
 use crate::disks::Disks;
 use crate::options::Options;
+use crate::payloads::Payload;
 use crate::results::{About, Part, Results, Series, Turn, Upkeep};
 use crate::rows::{Clients, Kind, Row};
 use crate::server::{self, Server};
@@ -56,10 +57,13 @@ impl Running {
         Ok((Self { found, admin, server, disks, queues: Vec::new(), stored: 0 }, about))
     }
 
-    async fn declare(&mut self, prefix: &str, count: usize) -> Result<()> {
+    async fn declare(&mut self, prefix: &str, row: Row) -> Result<()> {
         self.stored = 0;
-        for queue in (0..count).map(|at| format!("{prefix}_{at}")) {
-            self.admin.declare(&queue).await?;
+        for queue in (0..row.queues + row.unread).map(|at| format!("{prefix}_{at}")) {
+            match row.payload {
+                Payload::Noise(_) => self.admin.declare(&queue).await?,
+                Payload::Job => self.admin.declare_compressed(&queue).await?,
+            }
             self.queues.push(queue);
         }
         Ok(())
@@ -184,7 +188,7 @@ async fn part(
             eprint!(" {}", one.found.name);
             let turn = async {
                 if one.queues.is_empty() {
-                    one.declare(&prefix, row.queues + row.unread).await?;
+                    one.declare(&prefix, row).await?;
                 }
                 let turn = one.turn(row, clients, &others, options).await?;
                 if !options.keep_queues {

@@ -4,7 +4,7 @@ use crate::ledger::{Ledger, micros};
 use crate::options::Options;
 use crate::pace;
 use crate::results::{Turn, Waits};
-use crate::rows::{Kind, Row, UNREAD_RATE, UNREAD_SIZE};
+use crate::rows::{Kind, Row, UNREAD, UNREAD_RATE};
 use crate::run::Running;
 use crate::stats::percentile;
 use crate::systems::{Client, Consumer, Publisher};
@@ -57,6 +57,10 @@ struct Shared {
 impl Shared {
     fn acked(&self) -> usize {
         self.ways.lock().unwrap().len()
+    }
+
+    fn bytes(&self) -> usize {
+        self.ledger.bytes() + self.unread.bytes()
     }
 }
 
@@ -123,8 +127,8 @@ impl Load {
         Ok(Self {
             row,
             shared: Arc::new(Shared {
-                ledger: Ledger::new(fastrand::u64(..), row.size),
-                unread: Ledger::new(fastrand::u64(..), UNREAD_SIZE),
+                ledger: Ledger::new(row.payload),
+                unread: Ledger::new(UNREAD),
                 unconfirmed: Semaphore::new(UNCONFIRMED),
                 ways: Mutex::default(),
                 caught_up: Notify::new(),
@@ -247,6 +251,7 @@ impl Load {
         let (before, ours) = (of.upkeep(), [Pid::this()]);
         let server = Meter::start(&of.server.processes(), options.syscalls)?;
         let (traffic, early_unread) = (of.disks.traffic(), self.shared.unread.count());
+        let early_bytes = if kind == Kind::Drain { 0 } else { self.shared.bytes() };
         let client = Meter::start(&ours, options.syscalls)?;
         let (begun, mut sent) = (Instant::now(), Sent::default());
         match kind {
@@ -268,7 +273,7 @@ impl Load {
         let (deferred, rests) = of.settle().await?;
         let server = server.cost(&of.server.processes(), messages)?;
         let unread = self.shared.unread.count() - early_unread;
-        let payload = messages * self.row.size + unread * UNREAD_SIZE;
+        let payload = self.shared.bytes() - early_bytes;
         let device = of.disks.traffic().zip(traffic);
         let device = device.map(|(now, before)| now.cost(before, messages + unread, payload));
         let mut ways = self.shared.ways.lock().unwrap();

@@ -51,6 +51,10 @@ pub(crate) trait System: Send + Sync {
 #[async_trait]
 pub(crate) trait Client: Send + Sync {
     async fn declare(&self, queue: &str) -> Result<()>;
+    /// With the system's compression, if it has one that is off by default.
+    async fn declare_compressed(&self, queue: &str) -> Result<()> {
+        self.declare(queue).await
+    }
     async fn delete(&self, queue: &str) -> Result<()>;
     /// The messages that are not acknowledged. Asked only while there is no consumer.
     async fn count(&self, queue: &str) -> Result<u64>;

@@ -122,15 +122,15 @@ struct Connected {
     replicas: usize,
 }
 
-#[async_trait]
-impl Client for Connected {
-    async fn declare(&self, queue: &str) -> Result<()> {
+impl Connected {
+    async fn create(&self, queue: &str, compression: Option<stream::Compression>) -> Result<()> {
         let stream = stream::Config {
             name: queue.to_owned(),
             storage: stream::StorageType::File,
             num_replicas: self.replicas,
             // An ack removes its message on the disk. In a plain stream it waits for no sync.
             retention: stream::RetentionPolicy::WorkQueue,
+            compression,
             ..Default::default()
         };
         let group = pull::Config {
@@ -140,6 +140,17 @@ impl Client for Connected {
         };
         self.context.create_stream(stream).await?.create_consumer(group).await?;
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Client for Connected {
+    async fn declare(&self, queue: &str) -> Result<()> {
+        self.create(queue, None).await
+    }
+
+    async fn declare_compressed(&self, queue: &str) -> Result<()> {
+        self.create(queue, Some(stream::Compression::S2)).await
     }
 
     async fn delete(&self, queue: &str) -> Result<()> {
