@@ -18,9 +18,8 @@ const APPENDS: usize = 4_000;
 pub(crate) fn child(dir: &Path) {
     let node = Node::open(dir, NodeOptions::default()).unwrap();
     let log = node.open_log(&setup::name("counted"), LogOptions::default()).unwrap();
-    let payload = setup::noise(128);
     for _ in 0..APPENDS {
-        log.publish(WriteClass::Publish, &[NewRecord::new(&payload)]).unwrap();
+        log.publish(WriteClass::Publish, &[NewRecord::new(&setup::noise(128))]).unwrap();
     }
     node.close().unwrap();
 }

@@ -2,6 +2,7 @@
 
 use plimsoll::LogName;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What the environment says.
 #[derive(Debug)]
@@ -59,14 +60,10 @@ pub(crate) fn name(name: &str) -> LogName {
     LogName::new(name).unwrap()
 }
 
-/// Bytes that do not compress.
+/// Bytes that do not compress, and other ones at each call.
 pub(crate) fn noise(len: usize) -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut step = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()[3]
-    };
-    (0..len).map(|_| step()).collect()
+    static SEED: AtomicU64 = AtomicU64::new(0);
+    let mut bytes = vec![0; len];
+    fastrand::Rng::with_seed(SEED.fetch_add(1, Ordering::Relaxed)).fill(&mut bytes);
+    bytes
 }

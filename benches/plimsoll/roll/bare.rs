@@ -31,7 +31,6 @@ pub(super) struct Bare {
     before: Option<PathBuf>,
     position: u64,
     next: u64,
-    payload: Vec<u8>,
     header: Vec<u8>,
 }
 
@@ -66,7 +65,6 @@ impl Bare {
             before: None,
             position: size.file,
             next: 0,
-            payload: setup::noise(APPEND),
             header: setup::noise(BLOCK),
         };
         if matches!(kind, Kind::Reused | Kind::Prepared) {
@@ -146,9 +144,7 @@ impl Writer for Bare {
             self.before = self.last.replace((path, file)).map(|(path, _)| path);
             self.position = RECORDS;
         }
-        let payload = std::mem::take(&mut self.payload);
-        self.write(&payload);
-        self.payload = payload;
+        self.write(&setup::noise(APPEND));
         if begins && self.in_place {
             sync_dir(&self.log);
         }
@@ -176,9 +172,8 @@ impl Writer for Bare {
     }
 
     fn skip(&mut self) {
-        let bytes = vec![0x5a; 256 << 10];
         while self.size.file - self.position > Size::TIMED_END {
-            self.write(&bytes);
+            self.write(&setup::noise(256 << 10));
         }
     }
 

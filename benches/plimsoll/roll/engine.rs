@@ -36,7 +36,6 @@ pub(super) struct Engine {
     kind: Kind,
     node: Option<Node>,
     log: Log,
-    payload: Vec<u8>,
     /// Bytes that the last file has left for records.
     left: u64,
     base: u64,
@@ -85,7 +84,6 @@ impl Engine {
             kind,
             node: Some(node),
             log,
-            payload: setup::noise(APPEND),
             left: 0,
             base: u64::MAX,
             truncate: Some(truncate),
@@ -96,8 +94,8 @@ impl Engine {
             tally: tally.clone(),
         };
         // Up to the first main file.
-        let batch = vec![0x5a; 32 << 10];
         while this.log.segments().last().is_none_or(|last| last.class != SizeClass::Main) {
+            let batch = setup::noise(32 << 10);
             this.log.publish(WriteClass::Publish, &[NewRecord::new(&batch)]).unwrap();
         }
         this
@@ -122,7 +120,8 @@ impl Engine {
 
 impl Writer for Engine {
     fn append(&mut self) -> bool {
-        let done = self.log.publish(WriteClass::Publish, &[NewRecord::new(&self.payload)]).unwrap();
+        let payload = setup::noise(APPEND);
+        let done = self.log.publish(WriteClass::Publish, &[NewRecord::new(&payload)]).unwrap();
         self.began(done.first.0, record(APPEND))
     }
 
@@ -132,8 +131,8 @@ impl Writer for Engine {
     }
 
     fn skip(&mut self) {
-        let bytes = vec![0x5a; 256 << 10];
         while self.left > Size::TIMED_END {
+            let bytes = setup::noise(256 << 10);
             let done = self.log.publish(WriteClass::Publish, &[NewRecord::new(&bytes)]).unwrap();
             self.began(done.first.0, record(bytes.len()));
         }
