@@ -19,6 +19,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+import payloads
 import testkit
 
 REQUESTS_A_TURN = 20
@@ -36,8 +37,7 @@ class Broker:
         return self.connection.send(f"POST /api/v1/queue/q{path}", body, f"Content-Type: application/{media}\r\n").expect_success().body
 
     def publish(self, size):
-        body = b'{"payload":"%s"}\n' % (b"x" * 1024) * size
-        for _ in range(REQUESTS_A_TURN):
+        for body in self.bodies:
             self.post("/messages", body, "x-ndjson")
 
     def receive_and_ack(self, size):
@@ -50,6 +50,7 @@ class Broker:
         return time.perf_counter(), self.program.processor_seconds()
 
     def cost(self, work, size):
+        self.bodies = [payloads.batch(size, 1024) for _ in range(REQUESTS_A_TURN)] if work is Broker.publish else []
         before = self.times()
         work(self, size)
         return [end - begin for begin, end in zip(before, self.times())]

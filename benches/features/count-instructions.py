@@ -7,8 +7,9 @@
 
 Rare work, such as a snapshot, can fall into a row. So --check and --write take each count as the median of three runs.
 
-64 connections each send one request at a time. Messages have 1 KiB and an idempotency key, and in the named rows one of 20 job names.
-The rows of AMQP have Celery's tasks of 20 names. There, "consume" is an ack and the delivery that it makes room for.
+64 connections each send one request at a time. Messages have 1 KiB that does not compress, an idempotency key, and in the named rows
+one of 20 job names. The rows of AMQP have Celery's tasks of 20 names, which do compress. There, "consume" is an ack and the
+delivery that it makes room for.
 The counts hardly depend on the machine's speed: the broker is suspended until all 64 requests are sent, and its periodic work is left out,
 like the kernel's. TMPDIR picks the disk. With KEEP=DIRECTORY, the profiles stay there for callgrind_annotate.
 """
@@ -33,6 +34,7 @@ from urllib.parse import urlsplit
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools/testkit/python"))
 from celery_client import CeleryClient
+from payloads import noise
 from testkit import CONTENT_LENGTH, Broker
 
 BUDGET = ROOT / "benches/budget.json"
@@ -166,7 +168,7 @@ def frames(queue: str, count: int, job_names: int) -> bytes:
         return json.dumps({"queue": queue, "idempotency_key": f"{key:032x}", **job}).encode()
 
     lines = map(encode, itertools.islice(KEYS, count))
-    return b"".join(struct.pack("<II", len(line), 1024) + line + b"x" * 1024 for line in lines)
+    return b"".join(struct.pack("<II", len(line), 1024) + line + noise(1024).encode() for line in lines)
 
 
 class Counter:

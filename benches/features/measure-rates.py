@@ -29,7 +29,7 @@ from testkit import AsyncConnection, Broker, summary, turns
 
 QUEUE = "/api/v1/queue/shared"
 PUBLISH = f"POST {QUEUE}/messages"
-PAYLOAD = b"x" * 1024
+SIZE = 1024
 SMALL_TIER = {"per_second": 10, "burst": 100}
 LARGE_TIER = {"per_second": 10**9, "messages_per_day": 10**12, "bytes_per_day": 2**50}
 QUIET_RATE = 8
@@ -62,7 +62,7 @@ async def flood(pipe, url, token, connections):
 
     async def publish(connection, start):
         is_counted = time.monotonic() >= start
-        status, _, _ = await connection.send(PUBLISH, PAYLOAD)
+        status, _, _ = await connection.send(PUBLISH, os.urandom(SIZE))
         await connection.open()
         idle.put_nowait(connection)
         return status if is_counted else None
@@ -99,7 +99,7 @@ async def noisy(options, broker):
         while due < end:
             await asyncio.sleep(due - time.monotonic())
             before = time.monotonic()
-            status, _, _ = await connection.send(PUBLISH, PAYLOAD)
+            status, _, _ = await connection.send(PUBLISH, os.urandom(SIZE))
             if status >= 300:
                 refused[status] += 1
             elif due >= start:
@@ -147,7 +147,7 @@ async def cost(options, broker):
 
     def publish(count, has_rates):
         for _ in range(count):
-            said = publisher.send(PUBLISH, PAYLOAD)
+            said = publisher.send(PUBLISH, os.urandom(SIZE))
             assert said.status == 201 and said.body.endswith(b"}\n"), said
         assert (b"ratelimit" in said.head) == has_rates, said
 

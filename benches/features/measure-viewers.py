@@ -38,7 +38,7 @@ async def measure(options, broker):
         broker.ask("PUT", f"queue/q{nth}", max_queue_depth=0)
         broker.send(f"POST /api/v1/queue/q{nth}/messages", b"x").expect_success()
     script = broker.directory / "publish.lua"
-    script.write_text('wrk.method = "POST"\nwrk.body = string.rep("x", 1024)\n')
+    script.write_text('local noise = io.open("/dev/urandom")\nfunction request() return wrk.format("POST", nil, nil, noise:read(1024)) end\n')
     is_watching, refreshes = asyncio.Event(), [0]
     viewers = [asyncio.create_task(view(broker.url, 2 * nth / options.viewers, is_watching, refreshes)) for nth in range(options.viewers)]
 

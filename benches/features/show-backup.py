@@ -17,6 +17,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from payloads import batch, noise
+
 
 def start(program: str, data: str) -> tuple[subprocess.Popen[str], str]:
     line = [program, "serve", "--data", data, "--listen", "127.0.0.1:0", "--log-level", "off"]
@@ -40,8 +42,8 @@ def p99_ms(url: str, goes_on: Callable[[], bool]) -> float:
     """Of one publisher that waits for each confirm."""
     connection, times = http.client.HTTPConnection(url.removeprefix("http://")), []
     while goes_on():
-        begun = time.monotonic()
-        post(connection, "live", b"x" * 1024, "text/plain")
+        payload, begun = noise(1024).encode(), time.monotonic()
+        post(connection, "live", payload, "text/plain")
         times.append(time.monotonic() - begun)
     return sorted(times)[len(times) * 99 // 100] * 1000
 
@@ -96,9 +98,8 @@ def main(program: str, where: str, gib: float, rates: list[str]) -> None:
         for queue in ("backlog", "live"):
             connection.request("PUT", f"/api/v1/queue/{queue}", '{"max_queue_depth":0,"max_bytes":0}')
             check(connection)
-        batch = (b'{"payload":"' + b"x" * 1024 + b'"}\n') * 1000
         for _ in range(int(gib * 1049)):
-            post(connection, "backlog", batch, "application/x-ndjson")
+            post(connection, "backlog", batch(1000, 1024), "application/x-ndjson")
         broker.terminate()
         broker.wait()
         broker, url = start(program, data)

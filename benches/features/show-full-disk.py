@@ -8,9 +8,7 @@ or if no second has acks without publishes.
 """
 
 import os
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -19,6 +17,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+import small_disk
 from testkit import Broker, clear_environment
 
 DISK_MIB, MESSAGE_KIB, SECONDS = 512, 64, 35
@@ -47,10 +46,9 @@ def paced(began: float, rate: float) -> Iterator[None]:
 
 
 def publish(broker: Broker, began: float) -> Iterator[Event]:
-    payload = os.urandom(MESSAGE_KIB << 10)
     with closing(broker.connect()) as connection:
         for _ in paced(began, PUBLISH_RATE / PUBLISHERS):
-            response = connection.send(f"{QUEUE}/messages", payload)
+            response = connection.send(f"{QUEUE}/messages", os.urandom(MESSAGE_KIB << 10))
             if response.status != 429:
                 response.expect_success()
             yield "refused" if response.status == 429 else "published", int(time.monotonic() - began)
@@ -70,17 +68,8 @@ def disk_mib(broker: Broker, gauge: str) -> float:
 
 
 def start(program: str, stack: ExitStack) -> Broker:
-    scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    image, mount = scratch / "image", scratch / "mount"
-    mount.mkdir()
-    subprocess.run(["mkfs.ext4", "-q", "-b4096", "-m0", image, f"{DISK_MIB}M"], check=True, stdout=subprocess.DEVNULL)
-    subprocess.run(["mount", "-o", "loop", image, mount], check=True)
-    stack.callback(subprocess.check_call, ["umount", mount])
-    (mount / "data").mkdir()
-    # Through a descriptor, so that no other disk can be filled.
-    descriptor = os.open(mount / "data", os.O_RDONLY)
-    stack.callback(os.close, descriptor)
-    return stack.enter_context(closing(Broker(program, prepare=lambda data: data.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}"))))
+    disk = small_disk.mount(stack, DISK_MIB)
+    return stack.enter_context(closing(Broker(program, prepare=lambda data: data.symlink_to(disk))))
 
 
 def x_of(second: float) -> int:

@@ -10,6 +10,7 @@ It exits with 1 if a goal is missed. TMPDIR picks the disk, and MESSAGES how man
 # The kit of the AMQP tests has no types.
 # mypy: disable-error-code="import-not-found", allow-subclassing-any, no-warn-return-any
 
+import itertools
 import os
 import re
 import socket
@@ -39,13 +40,14 @@ TURN = int(os.environ.get("MESSAGES", "32"))
 
 
 class Message:
-    """Its frames are made once, because pika's time would hide the broker's."""
+    """Messages of one size, which are sent in turn. Their frames are made beforehand, because pika's time would hide the broker's."""
 
     def __init__(self, queue: str, size: int) -> None:
-        body, step = os.urandom(size), FRAME - 8
+        # More than a file holds, so that no file gets the same message twice.
+        bodies, step = [os.urandom(size) for _ in range(96 * MIB // size)], FRAME - 8
         head = method(1, Basic.Publish(routing_key=queue)) + frame(2, 1, struct.pack(">HHQHB", 60, 0, size, 1 << 12, 2))
-        self.frames = b"".join([head, *(frame(3, 1, body[at : at + step]) for at in range(0, size, step))])
-        self.queue, self.size, self.checksum = queue, size, zlib.crc32(body)
+        frames = [b"".join([head, *(frame(3, 1, body[at : at + step]) for at in range(0, size, step))]) for body in bodies]
+        self.queue, self.size, self.frames, self.checksums = queue, size, itertools.cycle(frames), set(map(zlib.crc32, bodies))
 
 
 class Client:
@@ -69,7 +71,7 @@ class Client:
         return payload[4:]
 
     def publish(self, message: Message) -> None:
-        self.socket.sendall(message.frames)
+        self.socket.sendall(next(message.frames))
         self.expect(Basic.Ack)
 
     def receive(self, message: Message) -> None:
@@ -81,7 +83,7 @@ class Client:
         while left:
             part = self.read()
             left, checksum = left - len(part), zlib.crc32(part, checksum)
-        assert checksum == message.checksum
+        assert checksum in message.checksums
         self.socket.sendall(method(1, Basic.Ack(int.from_bytes(got[:8], "big"))))
 
     def both(self, message: Message) -> None:

@@ -14,6 +14,7 @@ from contextlib import closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+from payloads import noise
 from testkit import Broker, until
 
 QUEUES = 10
@@ -44,7 +45,7 @@ def idle(name: str, broker: Broker) -> tuple[int, float]:
 def set_all(broker: Broker, count: int, cron: str) -> None:
     def put(n: int) -> None:
         path = f"queue/jobs-{n % QUEUES}/schedules/customer-{n}"
-        assert broker.ask("PUT", path, cron=cron, time_zone="Europe/London", message={"payload": "x" * 100})["next_ms"]
+        assert broker.ask("PUT", path, cron=cron, time_zone="Europe/London", message={"payload": noise(100)})["next_ms"]
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(put, range(count)))

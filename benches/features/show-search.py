@@ -4,10 +4,8 @@
 Usage: benches/features/show-search.py PROGRAM DIR [MESSAGES]    (a million by default; DIR needs 1.2 KiB for each)
 """
 
-import base64
 import http.client
 import json
-import os
 import statistics
 import subprocess
 import sys
@@ -16,6 +14,8 @@ import threading
 import time
 from collections.abc import Callable
 from typing import Any
+
+from payloads import noise
 
 ROUNDS = 5
 SECONDS = 3
@@ -35,7 +35,7 @@ def publish(connection: http.client.HTTPConnection, lines: list[str]) -> None:
 
 
 def line(text: str = "", priority: int = 4) -> str:
-    payload = (text + base64.b64encode(os.urandom(768)).decode())[:1024]
+    payload = text + noise(1024 - len(text))
     return json.dumps({"payload": payload, "headers": {"shop": "7"}, "correlation_id": "c", "priority": priority})
 
 
@@ -51,9 +51,9 @@ def seconds(work: Callable[[], object]) -> float:
 
 def throughput(connection: http.client.HTTPConnection) -> float:
     """Messages a second that one client publishes, receives and acknowledges. Their priority lets them pass the backlog."""
-    lines, done, begun = [line(priority=9) for _ in range(32)], 0, time.monotonic()
+    done, begun = 0, time.monotonic()
     while time.monotonic() < begun + SECONDS:
-        publish(connection, lines)
+        publish(connection, [line(priority=9) for _ in range(32)])
         messages = ask(connection, "POST", "/receive", '{"max":32,"wait_ms":1000}')["messages"]
         ask(connection, "POST", "/ack", json.dumps({"receipts": [one["receipt"] for one in messages]}))
         done += len(messages)
@@ -63,9 +63,8 @@ def throughput(connection: http.client.HTTPConnection) -> float:
 def measure(program: str, data: str, url: str, count: int) -> None:
     connection = http.client.HTTPConnection(url.removeprefix("http://"))
     ask(connection, "PUT", "", '{"max_queue_depth":0,"max_bytes":0}')
-    lines = [line() for _ in range(1000)]
-    for done in range(0, count - 1, len(lines)):
-        publish(connection, lines[: count - 1 - done])
+    for done in range(0, count - 1, 1000):
+        publish(connection, [line() for _ in range(min(1000, count - 1 - done))])
     publish(connection, [line(NEEDLE)])
 
     def search() -> int:

@@ -9,14 +9,14 @@ import argparse
 import asyncio
 import itertools
 import json
-import subprocess
 import sys
-import tempfile
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+import payloads
+import small_disk
 import testkit
 
 PAYLOAD = 4096
@@ -25,28 +25,15 @@ PUBLISHERS = 32
 REFUSED_SECONDS = {False: 15, True: 40}
 
 
-def mount(stack: ExitStack, kind: str, gibibytes: int) -> Path:
-    scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    image, disk = scratch / "image", scratch / "disk"
-    with image.open("wb") as file:
-        file.truncate(gibibytes << 30)
-    disk.mkdir()
-    subprocess.run([f"mkfs.{kind}", "-q", image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, disk], check=True)
-    stack.callback(lambda: subprocess.run(["umount", disk], check=True))
-    (disk / "data").mkdir()
-    return disk / "data"
-
-
 async def fill(url: str, queues: int, batch: int, patience: float) -> int:
     """Publishes to each queue in turn. Returns the bytes of payload that were confirmed."""
-    body = (json.dumps({"payload": "x" * PAYLOAD}) + "\n").encode() * batch
     turn, stored, stored_at = itertools.cycle(range(queues)), 0, time.monotonic()
 
     async def publisher() -> None:
         nonlocal stored, stored_at
         connection = testkit.AsyncConnection(url)
         while time.monotonic() < stored_at + patience:
+            body = payloads.batch(batch, PAYLOAD)
             response = await connection.send(f"POST /api/v1/queue/q{next(turn)}/messages", body, testkit.NDJSON)
             if count := sum(result["status"] == 201 for result in json.loads(response.body).get("results", [])):
                 stored, stored_at = stored + count, time.monotonic()
@@ -61,7 +48,7 @@ def measure(options: argparse.Namespace, queues: int) -> int:
     with ExitStack() as stack:
 
         def prepare(data: Path) -> None:
-            data.symlink_to(mount(stack, options.kind, options.gibibytes))
+            data.symlink_to(small_disk.mount(stack, options.gibibytes << 10, (f"mkfs.{options.kind}",)))
 
         if options.cluster:
             broker = testkit.start_cluster(options.program, stack, prepare=prepare)[0]

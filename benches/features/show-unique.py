@@ -14,6 +14,7 @@ from contextlib import closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+from payloads import noise
 from testkit import NDJSON, Broker
 
 QUEUE = "queue/jobs"
@@ -30,7 +31,7 @@ def measure(name: str, settings: dict[str, object], count: int) -> int:
     with closing(Broker()) as broker:
         broker.ask("PUT", QUEUE, max_queue_depth=count, **settings)
         for first in range(0, count, 1_000):
-            lines = (json.dumps({"payload": "x" * 100, "headers": {"order": str(n)}}) for n in range(first, min(first + 1_000, count)))
+            lines = (json.dumps({"payload": noise(100), "headers": {"order": str(n)}}) for n in range(first, min(first + 1_000, count)))
             broker.send(f"POST /api/v1/{QUEUE}/messages", "\n".join(lines).encode(), NDJSON)
         assert broker.ask("GET", QUEUE)["depth"] == count
         time.sleep(IDLE_SECONDS)
