@@ -194,7 +194,8 @@ fn warm(store: &dyn Store, kind: Kind, scale: &Scale) {
             together(writers, short, drop, |writer| store.append_as(writer, payload.next()));
         }
         Kind::Logs { logs } => {
-            if store.swarm(logs, payload, Instant::now() + short).is_none() {
+            let swarmed = store.swarm(logs, payload, Instant::now() + short);
+            if swarmed.is_none() {
                 together(logs, short, drop, |log| store.append(log, payload.next()));
             }
         }
