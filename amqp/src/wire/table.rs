@@ -2,6 +2,7 @@
 
 use super::{Malformed, SHORT, put_long, put_short_bytes};
 use bytes::Bytes;
+use plimsoll_broker_core::api::NameFilter;
 use serde_json::{Value as Json, json};
 
 /// The deepest nesting of tables and arrays.
@@ -19,12 +20,7 @@ pub(crate) struct Field<'a>(&'a [u8]);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     bytes: Bytes,
-    /// The [`bit`] of each name. Routing looks for several names that most messages lack.
-    names: u64,
-}
-
-fn bit(name: &[u8]) -> u64 {
-    1 << ((name.len() + usize::from(name.first().copied().unwrap_or(0))) % 64)
+    names: NameFilter,
 }
 
 #[inline]
@@ -51,14 +47,14 @@ fn take_field<'a>(from: &mut &'a [u8]) -> Result<Field<'a>, Malformed> {
     from.split_off(..=len).map(Field).ok_or(SHORT)
 }
 
-/// Checks the inside of a table or an array, and gives the bits of its names.
-fn check(mut from: &[u8], has_names: bool, depth: usize) -> Result<u64, Malformed> {
-    let mut names = 0;
+/// Checks the inside of a table or an array, and gives its names.
+fn check(mut from: &[u8], has_names: bool, depth: usize) -> Result<NameFilter, Malformed> {
+    let mut names = NameFilter::default();
     while !from.is_empty() {
         if depth > DEPTH_MAX {
             return Err(Malformed("tables and arrays are nested more than 32 deep"));
         }
-        names |= if has_names { bit(take_name(&mut from)?) } else { 0 };
+        names = if has_names { names.with(take_name(&mut from)?) } else { names };
         if let Field([letter @ (b'A' | b'F'), _, _, _, _, inner @ ..]) = take_field(&mut from)? {
             check(inner, *letter == b'F', depth + 1)?;
         }
@@ -174,9 +170,9 @@ impl Table {
     }
 
     fn collect<'a>(fields: impl Iterator<Item = (&'a [u8], Field<'a>)>) -> Self {
-        let (mut bytes, mut names) = (Vec::new(), 0);
+        let (mut bytes, mut names) = (Vec::new(), NameFilter::default());
         for (name, field) in fields {
-            names |= bit(name);
+            names = names.with(name);
             put_short_bytes(&mut bytes, name);
             bytes.extend_from_slice(field.0);
         }
@@ -194,7 +190,7 @@ impl Table {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Field<'_>> {
-        let name = Some(name.as_bytes()).filter(|name| self.names & bit(name) != 0)?;
+        let name = self.names.may_have(name).then_some(name.as_bytes())?;
         self.fields().find(|(found, _)| *found == name).map(|(_, field)| field)
     }
 

@@ -12,6 +12,7 @@ const MEMBER: &str = "plimsoll-member";
 const PAST_MEMBER: &str = "plimsoll-ended-member";
 /// In a member or follower that a redrive moves: the number of the queue in which it died, and its id there.
 const RETURNED: &str = "plimsoll-returned";
+const ROLES: [&str; 3] = [FOLLOWER, MEMBER, RETURNED];
 /// In what is delivered or shown, and in a follower that has left its group's queue.
 pub(crate) const COUNTS: &str = "plimsoll-group-counts";
 /// The same in a dead letter, whose consumer is no last step. Both names have one length, so either fits.
@@ -101,11 +102,11 @@ pub(crate) fn of_member(name: &str, value: &str) -> Option<Seq> {
 }
 
 pub(crate) fn has_role(message: &NewMessage) -> bool {
-    [FOLLOWER, MEMBER, RETURNED].iter().any(|name| message.headers.contains(name))
+    ROLES.iter().any(|name| message.headers.contains(name))
 }
 
 pub(crate) fn is_role(name: &str) -> bool {
-    name == FOLLOWER || name == MEMBER || name == RETURNED
+    ROLES.contains(&name)
 }
 
 /// The name of the group that goes on for this one when its follower has come back.

@@ -18,15 +18,29 @@ pub struct Headers {
     packed: String,
     /// The bytes of all names and values.
     text_len: usize,
-    /// The [`bit`] of each name. The broker looks for several names that most messages lack.
-    names: u64,
+    names: NameFilter,
     /// The value of [`ENVELOPE_HEADER`] as bytes. It is not among the pairs then, but counts and is shown as if it were the last.
     envelope: Option<Arc<[u8]>>,
 }
 
-#[inline]
-fn bit(name: &str) -> u64 {
-    1 << ((name.len() + usize::from(name.bytes().last().unwrap_or(0))) % 64)
+/// A bit for each name of a message's headers. The broker and routing look for several names that most messages lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NameFilter(u64);
+
+impl NameFilter {
+    /// With one more name.
+    #[must_use]
+    #[inline]
+    pub fn with(self, name: &[u8]) -> Self {
+        Self(self.0 | 1 << ((name.len() + usize::from(name.last().copied().unwrap_or(0))) % 64))
+    }
+
+    /// False only for a name that was never added.
+    #[must_use]
+    #[inline]
+    pub fn may_have(self, name: &str) -> bool {
+        self.with(name.as_bytes()) == self
+    }
 }
 
 /// The length of so many bytes in base64.
@@ -73,7 +87,7 @@ impl Headers {
     #[must_use]
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        if self.names & bit(name) == 0 { None } else { self.find(name) }
+        if self.names.may_have(name) { self.find(name) } else { None }
     }
 
     fn find(&self, name: &str) -> Option<&str> {
@@ -95,7 +109,7 @@ impl Headers {
     /// Adds one at the end.
     pub fn push(&mut self, name: &str, value: &str) {
         self.text_len += name.len() + value.len();
-        self.names |= bit(name);
+        self.names = self.names.with(name.as_bytes());
         self.packed.reserve(name.len() + value.len() + 2);
         for text in [name, value] {
             let mut len = text.len();

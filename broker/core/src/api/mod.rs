@@ -45,7 +45,7 @@ pub use fault::{Fault, FaultKind, Full};
 pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
 pub(crate) use headers::base64_len;
-pub use headers::{Headers, HeadersIter};
+pub use headers::{Headers, HeadersIter, NameFilter};
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
     Workers,
