@@ -14,6 +14,11 @@ const SHORT_RESPONSE: usize = 4 << 10;
 pub(super) const NOT_READ: &str =
     "no memory for this response: other clients are not reading theirs";
 
+/// A line in the log for each would flood it.
+fn no_memory(why: &str) -> Error {
+    Error { is_orderly: true, ..Fault::Unavailable(why.into()).into() }
+}
+
 impl Service {
     pub fn memory_account(&self) -> &Arc<MemoryAccount> {
         self.broker.memory_account()
@@ -28,7 +33,7 @@ impl Service {
         if body.len() <= SHORT_RESPONSE {
             return Ok(body);
         } else if account.is_critical() && account.has_too_many_unread() {
-            return Err(Fault::Unavailable(NOT_READ.into()).into());
+            return Err(no_memory(NOT_READ));
         }
         let charge = account.charge(Use::Deliveries, body.len() as u64);
         Ok(guarded_bytes(body, charge))
@@ -38,7 +43,7 @@ impl Service {
     pub fn check_json(&self, body: &[u8]) -> Result<(), Error> {
         let why = "the broker has no memory to parse so many objects and values; send fewer, or try again later";
         let admits = self.memory_account().admits_json(body);
-        admits.then_some(()).ok_or_else(|| Fault::Unavailable(why.into()).into())
+        admits.then_some(()).ok_or_else(|| no_memory(why))
     }
 
     pub const fn large_memory(&self) -> &LargeMemory {

@@ -183,7 +183,7 @@ impl Entry {
             (Ok(answer), Some(service)) if parts.method.is_safe() => service
                 .charge_response(answer.body)
                 .map(|body| Answer { body, ..answer })
-                .map_err(|error| Problem { orderly: true, ..error.into() }),
+                .map_err(Problem::from),
             (result, _) => result,
         };
         let slow = matches!(&result, Err(problem) if problem.code == Code::BodyTooSlow);

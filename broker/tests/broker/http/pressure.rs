@@ -1,6 +1,9 @@
 //! What goes on while publishes are refused.
 
+use broker_tests::common::options;
 use broker_tests::served::Served;
+use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::share::Use;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use testkit::asynchronous::until;
@@ -175,4 +178,28 @@ async fn a_token_with_a_prefix_learns_nothing_about_the_disk() {
             assert_eq!(has, [sees, sees, true], "{line}: {said}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wide_json_and_long_responses_get_503_while_memory_is_critical() {
+    // The broker measures this process, which alone fills the limit.
+    let _ballast = std::hint::black_box(vec![1_u8; 32 << 20]);
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = options(directory.path());
+    options.node.limits.memory.limit = Some("32MiB".parse().unwrap());
+    let served = Served::over(Broker::start(options).await.unwrap(), directory, |_| {});
+    until("the service is there", async || served.server.service().is_some()).await;
+    let service = served.server.service().unwrap();
+    until("memory is critical", async || service.memory_account().is_critical()).await;
+
+    let wide = json!({ "throttles": vec![json!({}); 1_000] }).to_string();
+    let reply = served.ask("PUT", "/api/v1/queue/jobs", &wide).await.is(503, "ERR_UNAVAILABLE");
+    assert!(reply.json()["message"].as_str().unwrap().contains("no memory to parse"));
+    assert!(service.check_json(wide.as_bytes()).unwrap_err().is_orderly, "it is not logged");
+
+    let unread = service.memory_account().charge(Use::Deliveries, 1 << 20);
+    served.ask("GET", "/metrics", "").await.is(503, "ERR_UNAVAILABLE");
+    assert_eq!(served.ask("GET", "/healthz", "").await.status, 200, "a short response");
+    drop(unread);
+    assert_eq!(served.ask("GET", "/metrics", "").await.status, 200);
 }
