@@ -98,6 +98,10 @@ pub enum Fault {
     SkippedFilesStay,
     FirstFileNamedBeforeHeader,
     HeadNotMoved,
+    DictionaryNotWritten,
+    DictionaryNotChecked,
+    DictionaryNotWrittenAgain,
+    DictionaryNotCarried,
 }
 
 impl Fault {
@@ -192,6 +196,10 @@ impl Fault {
         Self::SkippedFilesStay,
         Self::FirstFileNamedBeforeHeader,
         Self::HeadNotMoved,
+        Self::DictionaryNotWritten,
+        Self::DictionaryNotChecked,
+        Self::DictionaryNotWrittenAgain,
+        Self::DictionaryNotCarried,
     ];
 }
 

@@ -10,7 +10,7 @@ PATH is a segment file, the directory of a log, or a data directory. Exit code:
 0 readable (a torn tail included), 1 damage, 2 wrong usage, 3 cannot be read,
 or the log was cut while its records were listed.
 
-Section numbers below are those of storage-format.md and journal-format.md. Nothing is ever written,
+Section numbers below are those of storage-format.md, journal-format.md and compression-format.md. Nothing is ever written,
 no lock is taken, and no symbolic link inside a data directory is followed.
 """
 
@@ -64,6 +64,12 @@ ORIGINS = {0: "none", 1: "roll", 2: "heal", 3: "repair"}
 RECORD, CUT, LOST, HEAD = 1, 2, 3, 4    # section 12.1: a label's kinds and flags
 CONTINUES, UNFINISHED = 1, 2
 
+ALONE, WITH_DICTIONARY = 1, 0x8000  # section 13: a record's flags
+SLOTS = (2048, 6144)
+SLOT_FIELDS = struct.Struct("<8xI2036s")
+COMPRESSED_HEAD = struct.Struct("<16sHI")
+PLAIN_MAX = 2_097_152
+
 CHUNK = 1 << 20                     # bytes read at a time
 KEY_BUDGET = 4 * W                  # section 6: lengths of the records tried for a key
 LEFTOVERS_BUDGET = 1 << 29          # the same, where no verdict depends on it
@@ -79,6 +85,8 @@ RULES = {                           # section 4.1
     8: "field offset",
     9: "field body CRC32",
     10: "padding",
+    11: "dictionary",
+    12: "compressed payload",
 }
 
 EXIT_OK, EXIT_DAMAGE, EXIT_USAGE, EXIT_UNREADABLE = 0, 1, 2, 3
@@ -219,6 +227,7 @@ class Segment:
             raise Refused(path, "is not a regular file")
         self.length = self.end = status.st_size
         self.buffer, self.start = b"", 0
+        self.dictionaries = {}      # by key
 
     def __enter__(self):
         return self
@@ -472,6 +481,59 @@ def padded(length):
     return (length + 7) & ~7
 
 
+def are_flags(flags: int) -> bool:
+    return flags <= ALONE or flags >= WITH_DICTIONARY
+
+
+def dictionary_for(segment: Segment, key: int, flags: int) -> Optional[bytes]:
+    """Section 13.2: the file's dictionary, if it is the one that the flags name."""
+    if flags == ALONE:
+        return b""
+    for position in () if key in segment.dictionaries else SLOTS:
+        stored, content = SLOT_FIELDS.unpack(segment.read(position, SLOT_FIELDS.size))
+        if stored ^ key == (crc := zlib.crc32(content)):
+            segment.dictionaries[key] = WITH_DICTIONARY | crc & 0x7FFF, content
+            break
+    its_flags, content = segment.dictionaries.get(key, (0, b""))
+    return content if its_flags == flags else None
+
+
+def lz4_block(block: bytes, dictionary: bytes, length: int) -> Optional[bytes]:
+    """The `length` bytes of a block of LZ4, or None. The standard library has no decoder."""
+    source, out, end = io.BytesIO(block), bytearray(dictionary), len(dictionary) + length
+
+    def extended(count: int) -> int:
+        more = 255 if count == 15 else 0
+        while more == 255:
+            more = int.from_bytes(source.read(1), "little")
+            count += more
+        return count
+
+    while token := source.read(1):
+        count = extended(token[0] >> 4)
+        out += (literals := source.read(count))
+        if not (back := source.read(2)):
+            return bytes(out[len(dictionary):]) if (len(literals), len(out)) == (count, end) else None
+        distance, count = int.from_bytes(back, "little"), extended(token[0] & 15) + 4
+        if not 0 < distance <= len(out) or len(out) + count > end:
+            return None
+        start = len(out) - distance
+        out += (out[start:start + count] * (count // distance + 1))[:count]
+    return None
+
+
+def decompressed(stored: memoryview, dictionary: bytes) -> Optional[tuple[memoryview, int]]:
+    """Section 13.1: headers and payload together, and the length of the headers."""
+    if len(stored) < COMPRESSED_HEAD.size:
+        return None
+    front, headers_length, payload_length = COMPRESSED_HEAD.unpack_from(stored)
+    length = headers_length + payload_length
+    if not len(front) <= length <= PLAIN_MAX:
+        return None
+    rest = lz4_block(bytes(stored[COMPRESSED_HEAD.size:]), dictionary, length - len(front))
+    return None if rest is None else (memoryview(front + rest), headers_length)
+
+
 def examine(segment, position, key, generation, expected,
             crc32=zlib.crc32, unpack=RECORD_FIELDS.unpack_from, le64=LE64.pack):
     """Section 4.1: the Record at `position`, or the Failure that it is."""
@@ -485,7 +547,7 @@ def examine(segment, position, key, generation, expected,
     seed = crc32(le64(position))
     if header_crc ^ key != crc32(segment.buffer[index + 4:index + 32], seed):
         return Failure(4, position)
-    if flags:
+    if not are_flags(flags):
         return Failure(5, position)
     body_length = headers_length + payload_length
     length = (RECORD_HEAD + body_length + 7) & ~7
@@ -505,6 +567,12 @@ def examine(segment, position, key, generation, expected,
     padding = index + length - body_end
     if padding and segment.buffer[body_end:index + length] != ZEROES[padding]:
         return Failure(10, position)
+    if flags:
+        if (dictionary := dictionary_for(segment, key, flags)) is None:
+            return Failure(11, position)
+        if (plain := decompressed(body[headers_length:], dictionary)) is None:
+            return Failure(12, position)
+        body, headers_length = plain
     return Record(position, relative, millis_low | millis_high << 16, unsynced,
                   body[:headers_length], body[headers_length:], length)
 
@@ -651,7 +719,7 @@ class Beyond:
         if header_crc ^ crc != self.key:
             return None
         length = padded(RECORD_HEAD + headers + payload)
-        if flags or position + length > segment.end:
+        if not are_flags(flags) or position + length > segment.end:
             return None
         if unsynced > W or unsynced > position - FIRST:
             return None
@@ -727,7 +795,7 @@ class Prover:
         header_crc, body_crc, payload, generation, headers, unsynced, relative, flags, _, _ = fields
         room = position - FIRST
         length = padded(RECORD_HEAD + headers + payload)
-        if flags or generation == 0 or position + length > segment.end:
+        if not are_flags(flags) or generation == 0 or position + length > segment.end:
             return None
         if unsynced > W or unsynced > room:
             return None

@@ -117,6 +117,7 @@ fn check_written(input: Written) {
         // Not more than the window, nor than the bytes before: the encoder refuses that.
         unsynced: input.unsynced % (before.min(WINDOW) as u32 + 1),
         relative: input.relative,
+        flags: 0,
         millis: input.millis & MILLIS_MAX,
     };
     let len = usize::try_from(record::record_len(headers.len(), payload.len())).unwrap();

@@ -78,6 +78,7 @@ fn append(
         generation,
         unsynced: u32::from(record.unsynced).min((position - RECORDS_POSITION) as u32),
         relative,
+        flags: 0,
         millis: record.millis & MILLIS_MAX,
     };
     let len = record::record_len(headers.len(), record.payload.len());

@@ -830,6 +830,7 @@ fn put_record(
         generation,
         unsynced,
         relative,
+        flags: 0,
         millis: spec.millis.into(),
     };
     record::encode(out, key, position, &header, &headers, &payload);

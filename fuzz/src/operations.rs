@@ -757,6 +757,7 @@ impl World {
         options.idle_checkpoint = IDLE;
         options.open_files = 3;
         options.always_journal = self.seed % 2 == 1;
+        options.compress = self.seed % 4 >= 2;
         options.limits.pool.kept_back = Size(2 * SIZES.tiny);
         options.limits.pool.prepared = 1;
         Node::builder(DATA)

@@ -1,11 +1,12 @@
-//! The sparse index behind a checkpoint, in the other sectors of its block: where some of the file's records begin.
+//! The sparse index behind a checkpoint, in the first half of its block: where some of the file's records begin.
 //!
 //! It has no checksum, and may be torn or left over. So a reader uses an entry only if it finds that record's header there.
 
+use super::compressed::SLOT_AT;
 use super::{BLOCK_LEN, RECORDS_POSITION, SECTOR_LEN, put, u32_at};
 
 const ENTRY_LEN: usize = 8;
-const ENTRIES: usize = (BLOCK_LEN - SECTOR_LEN) / ENTRY_LEN;
+const ENTRIES: usize = (SLOT_AT - SECTOR_LEN) / ENTRY_LEN;
 /// The least distance between two entries.
 const STEP_MIN: u64 = 64 << 10;
 /// A file up to this size is read quickly enough without an index.
@@ -24,7 +25,7 @@ pub(crate) fn next_entry_from(position: u64, capacity: u64) -> u64 {
     if capacity > UNINDEXED_MAX { position + step } else { u64::MAX }
 }
 
-/// The entries in a checkpoint block.
+/// The entries in a checkpoint block. Without a dictionary they may fill it.
 pub(crate) fn entries(block: &[u8; BLOCK_LEN]) -> impl Iterator<Item = Place> {
     let place = |entry| Place { position: u32_at(entry, 0).into(), nth: u32_at(entry, 4).into() };
     let all = block[SECTOR_LEN..].chunks_exact(ENTRY_LEN).map(place);

@@ -5,6 +5,7 @@
 
 pub mod checkpoint;
 pub(crate) mod checksum;
+pub mod compressed;
 pub(crate) mod correct;
 pub mod header;
 pub mod headers;
@@ -16,10 +17,10 @@ pub mod record;
 
 use crate::types::{Generation, LogId, Offset};
 
-/// The version in a segment's header, and that of a data directory without a journal. A reader refuses a newer segment.
+/// The version in a segment's header, and that of a data directory without a journal or compressed records. A reader refuses a newer segment.
 pub const LAYOUT_VERSION: u16 = 1;
 
-/// The version of a data directory that has a journal. A reader refuses a newer directory.
+/// The version of a data directory that may have either. A reader refuses a newer directory.
 pub const JOURNAL_VERSION: u16 = 2;
 
 /// Size of the header block and of the checkpoint block: one page.

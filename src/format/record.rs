@@ -3,6 +3,7 @@
 //! Both checksums are seeded with the file position and XORed with the [`Key`] of the log, generation and base, so bytes
 //! inside a payload, or left over from another use of the file, never pass for a record.
 
+use super::compressed::{ALONE, needs_dictionary};
 use super::{
     Key, RECORD_ALIGN, RECORDS_POSITION, WINDOW, align_record, checksum, put, u16_at, u32_at,
 };
@@ -18,7 +19,7 @@ pub const GENERATION_AT: usize = 12;
 /// The largest stamp that fits, in Unix milliseconds: 48 bits, the year 10889.
 pub const MILLIS_MAX: u64 = (1 << 48) - 1;
 
-/// The fields of a record's header, the checksums left out.
+/// The fields of a record's header, the checksums left out. Lengths are those of the stored bytes, which may be compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
     /// Length of the payload in bytes.
@@ -31,6 +32,8 @@ pub struct RecordHeader {
     pub unsynced: u32,
     /// Offset, counted from the segment's base.
     pub relative: u32,
+    /// How it is compressed; 0 if it is not.
+    pub flags: u16,
     /// Unix milliseconds, at most [`MILLIS_MAX`].
     pub millis: u64,
 }
@@ -138,7 +141,7 @@ pub fn encode(
     put(head, 14, &header.headers_len.to_le_bytes());
     put(head, 16, &header.unsynced.to_le_bytes());
     put(head, 20, &header.relative.to_le_bytes());
-    put(head, 24, &[0; 2]);
+    put(head, 24, &header.flags.to_le_bytes());
     put(head, 26, &header.millis.min(MILLIS_MAX).to_le_bytes()[..6]);
     let header_crc = unkeyed_header_crc(position, head) ^ key.0;
     put(head, 0, &header_crc.to_le_bytes());
@@ -205,7 +208,7 @@ pub enum RecordError {
         expected: u64,
     },
     /// A flag that no release sets.
-    #[error("field flags (+24): found {0:04x}, expected 0")]
+    #[error("field flags (+24): found {0:04x}, expected 0, 1, or 8000 and above")]
     Flags(u16),
     /// More unsynced bytes than the window, or than stand between the first record and this one.
     #[error("field unsynced (+16): found {0}, more than the window or the bytes before")]
@@ -213,6 +216,12 @@ pub enum RecordError {
     /// The bytes between payload and the next record are not zero.
     #[error("padding: found {0:02x}, expected 0")]
     Padding(u8),
+    /// The file lacks the dictionary that the record was compressed with.
+    #[error("field flags (+24): neither copy of the file's dictionary is the one that it names")]
+    Dictionary,
+    /// Its checksums fit, but no release writes such bytes.
+    #[error("compressed payload: it does not decode to its stated length")]
+    Compressed,
 }
 
 /// Reads the header of the record at `position`. `bytes` is what stands there, `left` how much of the file is left from
@@ -259,7 +268,7 @@ fn parse_fields(
     generation: Generation,
 ) -> Result<Parsed, RecordError> {
     let flags = u16_at(head, 24);
-    if flags != 0 {
+    if flags > ALONE && !needs_dictionary(flags) {
         return Err(RecordError::Flags(flags));
     }
     let header = RecordHeader {
@@ -268,6 +277,7 @@ fn parse_fields(
         generation,
         unsynced: u32_at(head, 16),
         relative: u32_at(head, 20),
+        flags,
         millis: u64::from(u32_at(head, 26)) | u64::from(u16_at(head, 30)) << 32,
     };
     if header.record_len() > left {

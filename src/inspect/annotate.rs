@@ -1,5 +1,6 @@
 //! Names the bytes of a header block, a checkpoint block or a record, for a hex dump. No I/O.
 
+use crate::format::compressed::PLAIN;
 use crate::format::record::{self, HEADER_LEN};
 use crate::format::{
     BLOCK_LEN, CHECKPOINT_POSITION, Key, SECTOR_LEN, id_at, u16_at, u32_at, u64_at,
@@ -106,7 +107,9 @@ pub(crate) fn record_fields(bytes: &[u8], position: u64, key: Key) -> Vec<Field>
     let claim = position.saturating_sub(unsynced.into());
     out.add(16, 4, "unsynced", format!("{unsynced}, all below byte {claim} was durable"));
     out.add(20, 4, "offset", format!("base + {}", u32_at(bytes, 20)));
-    out.add(24, 2, "flags", format!("{:04x}", u16_at(bytes, 24)));
+    let flags = u16_at(bytes, 24);
+    let compressed = if flags == PLAIN { "" } else { ", compressed" };
+    out.add(24, 2, "flags", format!("{flags:04x}{compressed}"));
     out.add(26, 6, "stamp", format!("{millis} ms"));
     let (head, headers) = (HEADER_LEN as u64, u64::from(headers_len));
     let have = bytes.len() as u64;

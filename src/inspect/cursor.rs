@@ -4,13 +4,15 @@
 //! holds no body: a length that a damaged or hostile file names costs no memory.
 
 use super::window::{READ_LEN, Window};
+use crate::format::compressed::{self, Dictionary, PLAIN};
 use crate::format::record::{
     self, BodyCrc, GENERATION_AT, HEADER_LEN, Parsed, RecordError, RecordHeader,
 };
 use crate::format::{Key, RECORD_ALIGN, RECORDS_POSITION, u16_at};
-use crate::segment::{Body, Examined, examine};
+use crate::segment::{Body, Examined, dictionary, examine};
 use crate::types::Generation;
 use std::io;
+use std::sync::Arc;
 
 /// Distance of the places where a record may stand, as an index.
 const STEP: usize = 8;
@@ -57,12 +59,14 @@ pub(crate) struct Cursor {
     /// The furthest claim of any record met so far, and where that record stands. A valid header is enough: what it says
     /// was true when it was written, whatever became of the body.
     claim: Option<(u64, u64)>,
+    /// It is read when a record first needs it.
+    pub(crate) dictionary: Option<Arc<Dictionary>>,
 }
 
 impl Cursor {
     /// Begins at the file's first record.
     pub(crate) fn new(window: Window, frame: Frame) -> Self {
-        Self { window, frame, position: RECORDS_POSITION, next: 0, claim: None }
+        Self { window, frame, position: RECORDS_POSITION, next: 0, claim: None, dictionary: None }
     }
 
     pub(crate) fn position(&self) -> u64 {
@@ -112,13 +116,33 @@ impl Cursor {
         Ok(Next::Record(at))
     }
 
-    /// The record at a stop, if flipped bits in its header and its body explain that.
+    /// The record at a stop, decompressed, if flipped bits in its header and its body explain that.
     pub(crate) fn examine(&self) -> io::Result<Option<Examined>> {
         // As in the window, what the device does not give back is no record.
         let read_at = |at, into: &mut [u8]| self.window.read_whole(at, into).or(Ok(0));
         let (frame, place) = ((self.frame.key, self.frame.generation), (self.position, self.next));
         Ok(examine(read_at, frame, place, self.window.end())?
             .filter(|found| found.body != Body::Damaged))
+    }
+
+    /// The lengths of a valid record's headers and payload, as they were appended.
+    pub(crate) fn plain_lens(&self, at: &At) -> io::Result<(usize, usize)> {
+        let RecordHeader { flags, headers_len, payload_len, .. } = at.header;
+        if flags == PLAIN {
+            return Ok((headers_len.into(), payload_len as usize));
+        }
+        let payload_at = at.position + HEADER_LEN as u64 + u64::from(headers_len);
+        Ok(compressed::plain_lens(&self.window.peek(payload_at)?))
+    }
+
+    /// Those headers and that payload; `None` if the record is not what it was, or does not decompress.
+    pub(crate) fn read_plain(&self, at: &At) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let Some(bytes) = self.read(at)? else { return Ok(None) };
+        let (headers, rest) = bytes[HEADER_LEN..].split_at(at.header.headers_len.into());
+        let (stored, mut plain) = ((headers, &rest[..at.header.payload_len as usize]), Vec::new());
+        let decoded =
+            compressed::decode(&at.header, stored, self.dictionary.as_deref(), &mut plain);
+        Ok(decoded.ok().map(|(headers, payload)| (headers.to_vec(), payload.to_vec())))
     }
 
     /// The whole record at a place where there was a valid one; `None` if it is not what it was.
@@ -216,7 +240,11 @@ impl Cursor {
         parsed: &Parsed,
         position: u64,
     ) -> io::Result<Result<(), RecordError>> {
-        check_body(&mut self.window, self.frame.key, parsed, position)
+        if let Err(error) = check_body(&mut self.window, self.frame.key, parsed, position)? {
+            return Ok(Err(error));
+        }
+        let read_at = |at, into: &mut [u8]| self.window.read_whole(at, into).or(Ok(0));
+        dictionary::check(&read_at, self.frame.key, parsed.header.flags, &mut self.dictionary)
     }
 }
 

@@ -7,7 +7,7 @@ use super::view::LOOKS_MAX;
 use crate::error::{Damage, DiskContext, DiskError};
 use crate::format::journal::{DIR, END_FILE, END_LEN, Tag, parse_end};
 use crate::format::name::parse_segment_file;
-use crate::format::record::{HEADER_LEN, Parsed};
+use crate::format::record::Parsed;
 use crate::fs::{DirEntry, FileSystem};
 use crate::planted::{self, Fault};
 use crate::recovery;
@@ -189,16 +189,10 @@ impl JournalView {
             let (position, expected) = (cursor.position(), cursor.next_relative());
             match cursor.step()? {
                 Next::Record(at) => {
-                    let Some(bytes) = cursor.read(&at)? else { break };
-                    let (headers, rest) =
-                        bytes[HEADER_LEN..].split_at(at.header.headers_len.into());
+                    let Some((headers, payload)) = cursor.read_plain(&at)? else { break };
                     self.replay.skip_to(base + expected, false);
-                    self.replay.take(
-                        headers,
-                        &rest[..at.header.payload_len as usize],
-                        at.header.millis,
-                        false,
-                    );
+                    self.replay.take(&headers, &payload, at.header.millis, false);
+
                     ends.push((at.end(), self.replay.end.number));
                 }
                 // It then looks here again, because a running node may have written meanwhile.
@@ -216,7 +210,8 @@ impl JournalView {
                     }
                 }
                 Next::Stop(_) if let Some(found) = cursor.examine()? => {
-                    let Examined { parsed: Parsed { header, .. }, headers, payload, body } = found;
+                    let Examined { parsed: Parsed { header, .. }, headers, payload, body, .. } =
+                        found;
                     self.replay.skip_to(base + expected, false);
                     self.replay.take(&headers, &payload, header.millis, body == Body::Corrected);
                     cursor.seek(position + header.record_len(), expected + 1);

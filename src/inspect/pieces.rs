@@ -1,7 +1,7 @@
 //! Takes the records of one file apart into unbroken runs, and decides which breaks are damage.
 
 use super::cursor::{At, Cursor, Next};
-use crate::format::record::RecordError;
+use crate::format::record::{RecordError, record_len};
 use std::io;
 
 /// The most runs that are told apart in one file. Each is followed by a break of at least 8 bytes.
@@ -15,6 +15,7 @@ pub(crate) struct Piece {
     /// Offset of the first record, counted from the base.
     pub(crate) first: u64,
     pub(crate) count: u64,
+    pub(crate) plain_bytes: u64,
     pub(crate) payload_bytes: u64,
     pub(crate) headers_bytes: u64,
     pub(crate) millis: Option<(u64, u64)>,
@@ -30,6 +31,7 @@ impl Piece {
             to: cursor.position(),
             first: cursor.next_relative(),
             count: 0,
+            plain_bytes: 0,
             payload_bytes: 0,
             headers_bytes: 0,
             millis: None,
@@ -43,11 +45,12 @@ impl Piece {
         self.first + self.count
     }
 
-    fn take(&mut self, at: &At) {
+    fn take(&mut self, at: &At, (headers_len, payload_len): (usize, usize)) {
         self.to = at.end();
         self.count += 1;
-        self.payload_bytes += u64::from(at.header.payload_len);
-        self.headers_bytes += u64::from(at.header.headers_len);
+        self.payload_bytes += payload_len as u64;
+        self.headers_bytes += headers_len as u64;
+        self.plain_bytes += record_len(headers_len, payload_len);
         let first = self.millis.map_or(at.header.millis, |(first, _)| first);
         self.millis = Some((first, at.header.millis));
         self.millis_max = self.millis_max.max(at.header.millis);
@@ -113,7 +116,7 @@ pub(crate) fn take_apart(
                     if checkpoint.is_some_and(|(position, _)| inside(position)) {
                         found.checkpoint_wrong.get_or_insert((at.position, next));
                     }
-                    piece.take(&at);
+                    piece.take(&at, cursor.plain_lens(&at)?);
                 }
                 Next::Stop(error) => break error,
             }

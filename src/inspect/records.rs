@@ -30,7 +30,7 @@ pub struct FileRecord {
     pub claim: u64,
     /// Its generation.
     pub generation: Generation,
-    /// Its headers, as stored.
+    /// Its headers, as they were appended.
     pub headers: Vec<u8>,
     /// Its payload.
     pub payload: Vec<u8>,
@@ -97,14 +97,16 @@ impl Records {
         let Some(cursor) = &mut self.cursor else { return Ok(None) };
         let (position, expected) = (cursor.position(), cursor.next_relative());
         match cursor.step()? {
-            Next::Record(at) => match cursor.read(&at)? {
-                Some(bytes) => {
+            Next::Record(at) => match cursor.read_plain(&at)? {
+                Some(parts) => {
                     let offset = self.offset(at.header.relative.into());
-                    Ok(Some(Item::Record(file_record(&at, offset, &bytes))))
+                    Ok(Some(Item::Record(file_record(&at, offset, parts))))
                 }
                 None => {
                     self.cursor = None;
-                    Err(io::Error::other("the record changed while it was read"))
+                    Err(io::Error::other(
+                        "the record changed while it was read, or does not decompress",
+                    ))
                 }
             },
             Next::Stop(error) => {
@@ -133,9 +135,11 @@ impl Iterator for Records {
     }
 }
 
-pub(crate) fn file_record(at: &At, offset: Option<Offset>, bytes: &[u8]) -> FileRecord {
-    let body = &bytes[HEADER_LEN..];
-    let (headers, rest) = body.split_at(at.header.headers_len.into());
+fn file_record(
+    at: &At,
+    offset: Option<Offset>,
+    (headers, payload): (Vec<u8>, Vec<u8>),
+) -> FileRecord {
     FileRecord {
         position: at.position,
         len: at.header.record_len(),
@@ -144,8 +148,8 @@ pub(crate) fn file_record(at: &At, offset: Option<Offset>, bytes: &[u8]) -> File
         millis: at.header.millis,
         claim: at.claim(),
         generation: at.header.generation,
-        headers: headers.to_vec(),
-        payload: rest[..at.header.payload_len as usize].to_vec(),
+        headers,
+        payload,
     }
 }
 

@@ -58,7 +58,9 @@ pub struct RecordsView {
     pub next: Option<Offset>,
     /// What they take in the file, header and padding included.
     pub bytes: u64,
-    /// Bytes of their payloads.
+    /// What they would take if none were compressed.
+    pub plain_bytes: u64,
+    /// Bytes of their payloads, as they were appended.
     pub payload_bytes: u64,
     /// Bytes of their headers.
     pub headers_bytes: u64,

@@ -439,6 +439,7 @@ fn sum(pieces: &[Piece], report: &SegmentReport) -> RecordsView {
     for piece in pieces {
         view.count += piece.count;
         view.bytes += piece.to - piece.from;
+        view.plain_bytes += piece.plain_bytes;
         view.payload_bytes += piece.payload_bytes;
         view.headers_bytes += piece.headers_bytes;
         view.max_millis = view.max_millis.max(piece.millis_max);

@@ -4,6 +4,7 @@ use crate::format::name::parse_segment_file;
 use crate::fs::{FileKind, FileSystem};
 use crate::segment::usage::{LogUsage, record_bytes};
 use crate::types::Offset;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -25,6 +26,10 @@ pub struct DiskUsage {
     pub other: u64,
     /// Each log's name, and the bytes of its records that are not truncated.
     pub logs: Vec<(String, u64)>,
+    /// The same without compression, for the logs that it has saved bytes in.
+    pub plain_logs: BTreeMap<String, u64>,
+    /// About what the `live` records would take if none were compressed. It is not one of the parts.
+    pub live_plain: u64,
     /// How many files and directories were counted.
     pub entries: u64,
 }
@@ -114,8 +119,10 @@ impl DiskUsage {
         let live = log.live.min(files);
         let waiting = log.waiting.min(files - live);
         self.live += live;
+        self.live_plain += live + log.saved;
         self.waiting += waiting + log.pinned;
         self.unused += files - live - waiting;
+        self.plain_logs.extend((log.saved > 0).then(|| (name.to_owned(), live + log.saved)));
         self.logs.push((name.to_owned(), live));
     }
 }
@@ -125,6 +132,10 @@ fn read_log(fs: &dyn FileSystem, mut segments: Vec<SegmentFile>) -> LogUsage {
     segments.sort_unstable_by_key(|(base, ..)| *base);
     let ends = segments.iter().skip(1).map(|(base, ..)| Some(*base)).chain([None]);
     let each = segments.iter().zip(ends);
-    let live = each.map(|((_, path, bytes), end)| record_bytes(fs, path, end).unwrap_or(*bytes));
-    LogUsage { live: live.sum(), ..LogUsage::default() }
+    let mut usage = LogUsage::default();
+    for ((_, path, bytes), end) in each {
+        let (live, saved) = record_bytes(fs, path, end).unwrap_or((*bytes, 0));
+        (usage.live, usage.saved) = (usage.live + live, usage.saved + saved);
+    }
+    usage
 }

@@ -105,6 +105,10 @@ impl Buffer {
         self.map.as_ref().map_or(&[], |map| &map[..self.len])
     }
 
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
+        self.map.as_mut().map_or(&mut [], |map| &mut map[..self.len])
+    }
+
     /// The memory that it holds.
     pub(crate) fn capacity(&self) -> usize {
         self.map.as_ref().map_or(0, |map| map.len())

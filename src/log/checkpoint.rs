@@ -1,6 +1,7 @@
 //! Checkpoints of idle logs, and closing.
 
 use super::Shared;
+use super::seek::Summary;
 use super::state::{Segment, State, Status};
 use crate::error::{DiskContext, DiskError, Outcome, Stopped};
 use crate::format::CHECKPOINT_POSITION;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 impl State {
     /// `last` is the newest file with durable records.
-    fn checkpoint_of(&self, last: &Segment) -> Checkpoint {
+    pub(super) fn checkpoint_of(&self, last: &Segment) -> Checkpoint {
         let Segment { generation, log, .. } = *last;
         let (next, millis) = (self.durable, self.durable_millis);
         Checkpoint { generation, log, position: last.durable(), next, millis }
@@ -50,11 +51,14 @@ impl Shared {
         due.then(|| (Arc::clone(segment), state.checkpoint_of(segment)))
     }
 
-    /// For the leader, before it seals the last file: completes its sparse index. No sync follows, because only speed depends on it.
+    /// For the leader, before it seals the last file: completes its sparse index, and its count of saved bytes. No sync follows,
+    /// because no record depends on them.
     pub(super) fn finish_index(&self) {
         let state = self.lock();
         let last = state.segments.iter().rfind(|file| file.is_committed());
-        let last = last.filter(|file| !file.is_failed() && !file.summary().index.is_empty());
+        let has_advice =
+            |summary: &Summary| !summary.index.is_empty() || summary.dictionary.is_some();
+        let last = last.filter(|file| !file.is_failed() && has_advice(&file.summary()));
         let Some(last) = last.cloned() else { return };
         let checkpoint = state.checkpoint_of(&last);
         drop(state);
@@ -124,7 +128,7 @@ impl Shared {
         let Ok(file) = self.files.get(segment.id, &segment.path, Access::Write) else {
             return Ok(false);
         };
-        let block = segment.checkpoint_block(checkpoint);
+        let block = segment.checkpoint_block(Some(checkpoint));
         let write = Write { position: CHECKPOINT_POSITION, bytes: &block };
         if let Err(error) = file.write_at(write.position, write.bytes) {
             tracing::warn!(path = %segment.path.display(), %error, "a checkpoint cannot be written");

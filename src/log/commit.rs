@@ -7,7 +7,7 @@ use super::state::{Chunk, Segment, State, Status, parity};
 use crate::error::{DiskContext, DiskError, Outcome};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, WINDOW};
-use crate::fs::{Block, File, Write, zeros};
+use crate::fs::{File, Write, zeros};
 use crate::planted::{self, Fault};
 use crate::segment::{Access, Spare, rename_in};
 use crate::types::Offset;
@@ -51,6 +51,28 @@ impl Failed {
     }
 }
 
+/// What a commit writes before the records' place: the header block, and for a dictionary the checkpoint block too.
+#[derive(Debug)]
+#[repr(C, align(4096))]
+pub(super) struct Front([[u8; BLOCK_LEN]; 2], usize);
+
+impl Front {
+    /// `begins` says whether the file lacks its header.
+    pub(super) fn of(
+        chunk: &Chunk,
+        begins: bool,
+        checkpoint: Option<&Checkpoint>,
+    ) -> Option<Box<Self>> {
+        let (segment, blocks) = (&chunk.segment, 1 + usize::from(chunk.brings_dictionary));
+        let both = || [segment.header_block(), segment.checkpoint_block(checkpoint)];
+        (begins || chunk.brings_dictionary).then(|| Self(both(), blocks).into())
+    }
+
+    pub(super) fn write(&self) -> Write<'_> {
+        Write { position: 0, bytes: self.0[..self.1].as_flattened() }
+    }
+}
+
 /// What a commit takes from the state before it lets go of the lock.
 #[derive(Debug)]
 struct Job {
@@ -62,6 +84,8 @@ struct Job {
     replaces: bool,
     /// The log's commits are so small that zeros ahead of them pay.
     is_small: bool,
+    /// How many bytes it has written.
+    bytes: u64,
     /// For a planted fault: the next chunk's header, written too early.
     #[allow(dead_code, reason = "read only where faults can be planted")]
     early: Option<Arc<Segment>>,
@@ -73,6 +97,7 @@ struct Written {
     chunk: Chunk,
     /// Behind its last record.
     end_position: u64,
+    bytes: u64,
     file: Option<Weak<dyn File>>,
 }
 
@@ -204,6 +229,10 @@ impl Shared {
                 });
             }
         }
+        // The block with the second copy is written whole.
+        if chunk.brings_dictionary && chunk.spare.is_none() {
+            checkpoint = Some(state.checkpoint_of(&chunk.segment));
+        }
         let early = planted::is(Fault::NewHeaderBeforeOldSync)
             .then(|| state.chunks.front().map(|next| Arc::clone(&next.segment)))
             .flatten();
@@ -215,6 +244,7 @@ impl Shared {
             file,
             replaces,
             is_small: state.commit_size.is_small(),
+            bytes: 0,
             early,
         })
     }
@@ -226,7 +256,7 @@ impl Shared {
         match result {
             Ok(()) => {
                 let end_position = job.chunk.end_position() - job.chunk.padding as u64;
-                Ok(Written { chunk: job.chunk, end_position, file: job.file })
+                Ok(Written { chunk: job.chunk, end_position, bytes: job.bytes, file: job.file })
             }
             Err(failed) => Err((job.chunk, failed)),
         }
@@ -267,17 +297,18 @@ impl Shared {
             }
         };
         job.file = Some(Arc::downgrade(&file));
-        let vouches =
-            job.checkpoint.is_some_and(|checkpoint| self.write_advice(&segment, &checkpoint));
+        let advice = job.checkpoint.filter(|_| !job.chunk.brings_dictionary);
+        let vouches = advice.is_some_and(|checkpoint| self.write_advice(&segment, &checkpoint));
         self.write_early_header(job.early.as_deref());
         // The header goes with the first records, in one sync: a sync of the records alone would confirm what a restart
         // takes for leftovers behind a spare header.
         let header = begins && !planted::is(Fault::FirstCommitWithoutHeader);
-        let header = header.then(|| Block(segment.header().encode()));
+        let front = Front::of(&job.chunk, header, job.checkpoint.as_ref());
+        let front = front.as_deref().map(Front::write);
         let ahead = if job.is_small { zeros_behind(&job.chunk, &*file) } else { 0..0 };
-        let bytes = (job.chunk.buffer.len() + header.map_or(0, |_| BLOCK_LEN)) as u64
+        job.bytes = (job.chunk.buffer.len() + front.map_or(0, |front| front.bytes.len())) as u64
             + (ahead.end - ahead.start);
-        let synced = self.write_and_sync(&*file, header.as_ref(), &job.chunk, ahead, vouches);
+        let synced = self.write_and_sync(&*file, front, &job.chunk, ahead, vouches);
         // A file system that wants direct writes aligned in another way than it told: the file that the log heals into would
         // fail as this one did, and that is one failure too many.
         if file.is_direct()
@@ -286,7 +317,7 @@ impl Shared {
             self.direct.store(false, Ordering::Relaxed);
         }
         synced.disk("write and sync", &segment.path).map_err(Failed::written)?;
-        self.counts.count(&*file, bytes);
+        self.counts.count(&*file, job.bytes);
         if let Some(checkpoint) = job.checkpoint.filter(|_| vouches) {
             self.note_checkpoint(&segment, checkpoint.position);
         }
@@ -297,7 +328,7 @@ impl Shared {
     /// page cache: it is on its way while the records are written, and a direct write of it would have to be waited for.
     pub(super) fn write_advice(&self, segment: &Segment, checkpoint: &Checkpoint) -> bool {
         let written = self.files.get(segment.id, &segment.path, Access::Write).and_then(|file| {
-            let block = segment.checkpoint_block(checkpoint);
+            let block = segment.checkpoint_block(Some(checkpoint));
             file.write_at(CHECKPOINT_POSITION, &block)?;
             file.begin_write_back(CHECKPOINT_POSITION, block.len());
             Ok(())
@@ -321,33 +352,30 @@ impl Shared {
     fn write_and_sync(
         &self,
         file: &dyn File,
-        header: Option<&Block>,
+        front: Option<Write<'_>>,
         chunk: &Chunk,
         ahead: Range<u64>,
         vouches: bool,
     ) -> std::io::Result<()> {
         let data = Write { position: chunk.start, bytes: chunk.buffer.bytes() };
-        let synced = match header {
+        let synced = match front {
             _ if !ahead.is_empty() => {
                 if planted::is(Fault::ZerosOverLastBlock) {
                     zeros(chunk.start..ahead.start)
                         .try_for_each(|part| file.write_at(part.position, part.bytes))?;
                 }
-                let header = header.map(|block| Write { position: 0, bytes: &block.0 });
                 // On the stack, because an append asks for no memory.
                 let (mut writes, mut count) = ([data; 2 + ZERO_WRITES], 0);
-                for write in header.into_iter().chain([data]).chain(zeros(ahead)) {
+                for write in front.into_iter().chain([data]).chain(zeros(ahead)) {
                     (writes[count], count) = (write, count + 1);
                 }
                 self.sync_with_faults(file, &writes[..count])
             }
-            Some(block) if planted::is(Fault::FirstCommitSyncsRecordsOnly) => {
-                file.write_at(0, &block.0)?;
+            Some(front) if planted::is(Fault::FirstCommitSyncsRecordsOnly) => {
+                file.write_at(0, front.bytes)?;
                 self.sync_with_faults(file, &[data])
             }
-            Some(block) => {
-                self.sync_with_faults(file, &[Write { position: 0, bytes: &block.0 }, data])
-            }
+            Some(front) => self.sync_with_faults(file, &[front, data]),
             None if vouches && !planted::is(Fault::CheckpointNotSynced) => {
                 file.write_at(data.position, data.bytes)?;
                 self.sync_with_faults(file, &[])
@@ -436,10 +464,16 @@ impl Shared {
     ) -> Option<usize> {
         let took = ended.saturating_sub(started);
         self.counts.count_time(took);
-        let Written { chunk, end_position, file } = written;
+        let Written { chunk, end_position, bytes, file } = written;
+        self.compression.note_commit(bytes, took);
+        if chunk.saved > 0 {
+            chunk.segment.summary().saved += chunk.saved;
+        }
         let parity = parity(chunk.seq);
         if !chunk.segment.is_committed() {
             self.forget_replaced(state, &chunk);
+            let sealed = state.segments.iter().rfind(|file| file.is_committed());
+            sealed.inspect(|file| file.summary().dictionary = None);
         }
         chunk.segment.committed.store(true, Ordering::Release);
         state.in_flight = 0;

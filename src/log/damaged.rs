@@ -3,15 +3,18 @@
 use super::Record;
 use super::repair::{DamagedRecord, Replacement};
 use super::state::Segment;
+use super::stored::{Stored, fill};
 use crate::format::checkpoint::Checkpoint;
-use crate::format::record::{self, HEADER_LEN, RecordHeader, record_len};
-use crate::format::{CHECKPOINT_POSITION, Key, RECORD_ALIGN, SECTOR_LEN};
+use crate::format::compressed::{Dictionary, PLAIN, needs_dictionary};
+use crate::format::record::{self, HEADER_LEN, RecordHeader};
+use crate::format::{CHECKPOINT_POSITION, RECORD_ALIGN, SECTOR_LEN};
 use crate::fs::File;
-use crate::segment::{Body, Examined, examine};
+use crate::segment::{Body, Examined, dictionary, examine};
 use crate::types::Offset;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The most bytes of consecutive records without a header that are repaired in place.
 const RUN_MAX: u64 = 16 << 20;
@@ -39,6 +42,7 @@ pub(super) struct Run<'a> {
     /// Otherwise the records may end before the bytes do.
     is_exact: bool,
     examined: Option<Examined>,
+    dictionary: Option<Arc<Dictionary>>,
 }
 
 /// What can be done with the replacements at hand.
@@ -50,18 +54,8 @@ pub(super) enum Layout {
     DoesNotFit,
 }
 
-fn len_of(record: &Record) -> u64 {
-    record_len(record.headers.len(), record.payload.len())
-}
-
 fn index(len: u64) -> usize {
     usize::try_from(len).unwrap_or(usize::MAX)
-}
-
-impl Segment {
-    fn key(&self) -> Key {
-        Key::new(self.log, self.generation, self.base)
-    }
 }
 
 impl<'a> Run<'a> {
@@ -83,7 +77,9 @@ impl<'a> Run<'a> {
         let read = file.read_at(position, &mut bytes)?;
         bytes.truncate(read);
         let offsets = first.0..first.0 + 1;
-        let mut run = Self { segment, position, offsets, bytes, is_exact: true, examined };
+        let dictionary = dictionary::read(&read_at, segment.key())?;
+        let mut run =
+            Self { segment, position, offsets, bytes, is_exact: true, examined, dictionary };
         if run.examined.is_none() {
             let mut sector = [0; SECTOR_LEN];
             file.read_at(CHECKPOINT_POSITION, &mut sector)?;
@@ -122,39 +118,41 @@ impl<'a> Run<'a> {
     pub(super) fn lay_out(&self, replacements: &[Replacement]) -> Layout {
         let given = replacements.iter().filter(|one| self.takes(one)).map(Replacement::record);
         let given = BTreeMap::from_iter(given.map(|record| (record.offset.0, record)));
-        if let Some(Examined { parsed, headers, payload, body }) = &self.examined
+        if let Some(Examined { parsed, headers, payload, body, .. }) = &self.examined
             && (given.is_empty() || *body == Body::Intact)
         {
             let (offset, millis) = (Offset(self.offsets.start), parsed.header.millis);
             let record =
                 Record { offset, millis, headers: headers.clone(), payload: payload.clone() };
             return match body {
-                Body::Intact => Layout::Whole(self.encode([&record])),
+                Body::Intact => self.whole(&[&record]),
                 _ => Layout::Lacks(vec![DamagedRecord {
                     record,
                     is_corrected: *body == Body::Corrected,
                 }]),
             };
         }
-        let taken = given.values().map(|record| len_of(record)).sum();
-        let Some(mut free) = (self.bytes.len() as u64).checked_sub(taken) else {
+        let mut lacking = self.offsets.end - self.offsets.start - given.len() as u64;
+        if lacking == 0 {
+            return self.whole(&Vec::from_iter(given.into_values()));
+        }
+        let lens = BTreeMap::from_iter(
+            given.iter().map(|(offset, record)| (*offset, self.shortest(record).len())),
+        );
+        let Some(mut free) = (self.bytes.len() as u64).checked_sub(lens.values().sum()) else {
             return Layout::DoesNotFit;
         };
-        let mut lacking = self.offsets.end - self.offsets.start - given.len() as u64;
         if !self.is_exact {
             free = free.min(lacking * ASSUMED_MAX) / RECORD_ALIGN * RECORD_ALIGN;
         }
-        if (free, lacking) == (0, 0) {
-            return Layout::Whole(self.encode(given.into_values()));
-        }
-        if lacking == 0 || free / lacking < HEADER_LEN as u64 {
+        if free / lacking < HEADER_LEN as u64 {
             return Layout::DoesNotFit;
         }
         // Those that lack share the free bytes evenly.
         let (mut damaged, mut at) = (Vec::new(), 0);
         for offset in self.offsets.clone() {
-            if let Some(record) = given.get(&offset) {
-                at += index(len_of(record));
+            if let Some(len) = lens.get(&offset) {
+                at += index(*len);
                 continue;
             }
             let len = free / lacking / RECORD_ALIGN * RECORD_ALIGN;
@@ -170,34 +168,76 @@ impl<'a> Run<'a> {
     /// Whether a replacement is for one of its records. A copy must have the stored checksum, if that is known.
     pub(super) fn takes(&self, replacement: &Replacement) -> bool {
         let record = replacement.record();
-        let is_same = |Examined { parsed, headers, payload, .. }: &Examined| {
-            let body = [record.headers.as_slice(), &record.payload].concat();
-            (record.headers.len(), record.payload.len()) == (headers.len(), payload.len())
-                && record::check_body(parsed, self.segment.key(), self.position, &body).is_ok()
+        let is_same = |Examined { parsed, headers, .. }: &Examined| {
+            let stored = match parsed.header.flags {
+                PLAIN => {
+                    Some(Stored::plain(record)).filter(|_| record.headers.len() == headers.len())
+                }
+                flags => self.compressed(record, flags),
+            };
+            let body = stored.map(|stored| [stored.headers, stored.payload].concat());
+            body.is_some_and(|body| {
+                body.len() as u64 == parsed.header.body_len()
+                    && record::check_body(parsed, self.segment.key(), self.position, &body).is_ok()
+            })
         };
         self.offsets.contains(&record.offset.0)
             && u16::try_from(record.headers.len()).is_ok()
             && (replacement.is_substitute() || self.examined.as_ref().is_none_or(is_same))
     }
 
+    /// The record compressed as one with these flags was.
+    fn compressed(&self, record: &Record, flags: u16) -> Option<Stored> {
+        let dictionary = self.dictionary.as_deref().filter(|_| needs_dictionary(flags));
+        let same_block =
+            self.examined.as_ref().and_then(|damaged| Stored::with_block_of(damaged, record));
+        same_block.or_else(|| Stored::compressed(record, dictionary))
+    }
+
+    /// The shortest way to store a record here. A file that shows no sign of compression gets none: its directory may have layout 1.
+    fn shortest(&self, record: &Record) -> Stored {
+        let own = self.examined.as_ref().map(|damaged| damaged.parsed.header.flags);
+        let flags = own
+            .or(self.dictionary.as_deref().map(Dictionary::flags))
+            .filter(|flags| *flags != PLAIN);
+        let plain = Stored::plain(record);
+        flags
+            .and_then(|flags| self.compressed(record, flags))
+            .filter(|stored| stored.len() < plain.len())
+            .unwrap_or(plain)
+    }
+
+    /// Lays out a replacement for each of its records.
     #[allow(clippy::cast_possible_truncation, reason = "the records fit into a file")]
-    fn encode<'r>(&self, records: impl IntoIterator<Item = &'r Record>) -> Vec<u8> {
+    fn whole(&self, records: &[&Record]) -> Layout {
+        let forms = records.iter().map(|record| (self.shortest(record), Stored::plain(record)));
+        let Some(forms) = fill(forms.collect(), self.bytes.len() as u64, self.is_exact) else {
+            return Layout::DoesNotFit;
+        };
         let (segment, mut bytes) = (self.segment, Vec::new());
-        for record @ Record { offset, millis, headers, payload } in records {
+        for (Record { offset, millis, .. }, stored) in records.iter().zip(forms) {
             let header = RecordHeader {
-                payload_len: payload.len() as u32,
-                headers_len: headers.len() as u16,
+                payload_len: stored.payload.len() as u32,
+                headers_len: stored.headers.len() as u16,
                 generation: segment.generation,
                 // Damage is found only in durable bytes, so all before them is durable too.
                 unsynced: 0,
                 relative: (offset.0 - segment.base.0) as u32,
+                flags: stored.flags,
                 millis: *millis,
             };
             let at = bytes.len();
-            bytes.resize(at + index(len_of(record)), 0);
+            bytes.resize(at + index(stored.len()), 0);
             let position = self.position + at as u64;
-            record::encode(&mut bytes[at..], segment.key(), position, &header, headers, payload);
+            record::encode(
+                &mut bytes[at..],
+                segment.key(),
+                position,
+                &header,
+                &stored.headers,
+                &stored.payload,
+            );
         }
-        bytes
+        Layout::Whole(bytes)
     }
 }

@@ -6,6 +6,7 @@ mod atomic;
 mod buffer;
 mod checkpoint;
 mod commit;
+mod compress;
 mod counts;
 mod cut;
 mod damaged;
@@ -36,6 +37,7 @@ mod shrink;
 mod skip;
 mod stage;
 mod state;
+mod stored;
 mod swap;
 mod tail_block;
 mod ticket;
@@ -44,6 +46,7 @@ mod usage;
 
 pub use atomic::AtomicCommit;
 pub(crate) use buffer::BufferPool;
+pub(crate) use compress::Compression;
 pub(crate) use counts::CommitCounts;
 pub use counts::CommitStats;
 pub(crate) use fill::Committing;
@@ -140,7 +143,7 @@ pub struct Truncated {
 /// The sizes of a log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogBytes {
-    /// What its records take, headers and padding included.
+    /// What its records take as they are stored, headers and padding included.
     pub held: u64,
     /// The sizes of its files.
     pub on_disk: u64,
@@ -165,6 +168,8 @@ pub struct LogOptions {
     pub create: bool,
     /// Stop at small segments; for logs of metadata and acknowledgements.
     pub small: bool,
+    /// Compress its records where that gains; true by default. Readers get what was appended either way.
+    pub compress: bool,
     /// Which of the node's data directories a new log is made in, from 0.
     pub data_dir: usize,
     /// Fail with [`OpenError::Cut`](crate::error::OpenError::Cut) if the newest file is shorter than it was made. Otherwise the log
@@ -182,6 +187,7 @@ impl Default for LogOptions {
         Self {
             create: true,
             small: false,
+            compress: true,
             data_dir: 0,
             refuse_cut: false,
             use_reserve: false,
@@ -235,6 +241,8 @@ pub(crate) struct Shared {
     helper: Arc<dyn Helper>,
     sizes: crate::format::layout::ClassSizes,
     is_small: AtomicBool,
+    compresses: AtomicBool,
+    compression: Arc<Compression>,
     record_max: u64,
     /// What [`LogOptions::refuse_cut`] would have said when it was opened.
     shortened: Option<Box<crate::error::OpenError>>,

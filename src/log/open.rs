@@ -2,9 +2,11 @@
 
 use super::gather::Gather;
 use super::recent::{Recent, RecentBudget};
+use super::seek::Summary;
 use super::state::{Active, Segment, State, Status};
 use super::{
-    BufferPool, CommitCounts, Committing, Helper, Indexes, Journal, Log, LogOptions, Shared,
+    BufferPool, CommitCounts, Committing, Compression, Helper, Indexes, Journal, Log, LogOptions,
+    Shared,
 };
 use crate::clock::Clock;
 use crate::error::{DiskError, OpenError, Stopped};
@@ -17,11 +19,11 @@ use crate::permit::Gate;
 use crate::recovery::{
     self, Context, NotSynced, RecoverError, Recovered, RecoveryReport, SegmentInfo, Tail,
 };
-use crate::segment::{Files, SegmentSource, examine};
+use crate::segment::{Files, SegmentSource, dictionary, examine};
 use crate::types::{LogId, Offset, WriteClass};
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -44,6 +46,7 @@ pub(crate) struct Parts {
     pub(crate) counts: Arc<CommitCounts>,
     pub(crate) damage_stats: Arc<Mutex<super::DamageStats>>,
     pub(crate) committing: Arc<Committing>,
+    pub(crate) compression: Arc<Compression>,
     pub(crate) recent: Arc<RecentBudget>,
     pub(crate) journal: Option<Arc<Journal>>,
     /// The data directory's lock: held until the log can write no more, also when the node is gone before.
@@ -75,7 +78,7 @@ impl Shared {
             shared.check_end(look);
             shared.check_known_end(look, options.known_end);
         })?;
-        shared.shortened = shortened;
+        (shared.shortened, shared.compresses) = (shortened, options.compress.into());
         shared.durable_seen = state.durable.0.into();
         let shared = Arc::new(shared);
         // The journal's upkeep can find the log from here on, and waits for this lock.
@@ -111,6 +114,8 @@ impl Shared {
             indexes: parts.indexes,
             helper: parts.helper,
             is_small: is_small.into(),
+            compresses: true.into(),
+            compression: parts.compression,
             shortened: None,
             pausing: Mutex::default(),
             gather_enabled: parts.gather,
@@ -194,7 +199,8 @@ impl Shared {
         if let Some(error) = self.shortened.as_deref().filter(|_| options.refuse_cut) {
             return Err(error.clone());
         }
-        self.is_small.fetch_or(options.small, std::sync::atomic::Ordering::Relaxed);
+        self.is_small.fetch_or(options.small, Relaxed);
+        self.compresses.fetch_and(options.compress, Relaxed);
         Ok(())
     }
 }
@@ -248,16 +254,30 @@ fn resume(shared: &Shared, segment: Arc<Segment>) -> Active {
 
 /// `end` is known of the last one only.
 fn segment(shared: &Shared, log: LogId, info: SegmentInfo, end: Option<u64>) -> Segment {
+    let mut summary = Summary::default();
     let (len, lacks_blocks) = match end {
-        Some(_) => {
-            (info.capacity, shared.fs.open_read(&info.path).is_ok_and(|file| !file.owns_blocks()))
+        Some(end) => {
+            let key = Key::new(log, info.generation, info.base);
+            let is_usable = shared.fs.open_read(&info.path).and_then(|file| {
+                let read_at = |at, into: &mut [u8]| file.read_at(at, into);
+                if end > RECORDS_POSITION
+                    && let Some(found) = dictionary::read(&read_at, key)?
+                {
+                    (summary.dictionary, summary.saved) =
+                        (Some(found), dictionary::saved(&read_at, key));
+                }
+                Ok(file.owns_blocks())
+            });
+            // A second dictionary would overwrite one that could not be read.
+            (info.capacity, !is_usable.unwrap_or(false))
         }
         None => (
             shared.fs.metadata(&info.path).map_or(u64::MAX, |file| file.len).min(info.capacity),
             false,
         ),
     };
-    let segment = Segment {
+    summary.may_have_room = end.is_none() && len == info.capacity;
+    Segment {
         id: shared.files.new_id(),
         path: info.path,
         log,
@@ -277,10 +297,8 @@ fn segment(shared: &Shared, log: LogId, info: SegmentInfo, end: Option<u64>) -> 
         written: AtomicU64::new(0),
         bookmark: Default::default(),
         cached: Default::default(),
-        summary: Default::default(),
-    };
-    segment.summary().may_have_room = end.is_none() && len == info.capacity;
-    segment
+        summary: summary.into(),
+    }
 }
 
 impl State {
@@ -336,6 +354,7 @@ impl State {
             wakers: Vec::new(),
             journaled: Default::default(),
             entries: Default::default(),
+            compressor: Default::default(),
         }
     }
 }

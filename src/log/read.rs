@@ -7,6 +7,7 @@ use super::state::{Segment, State, Status};
 use super::{Record, Shared};
 use crate::error::{ReadError, Stopped};
 use crate::format::RECORDS_POSITION;
+use crate::format::compressed::Dictionary;
 use crate::format::header::InUse;
 use crate::fs::File;
 use crate::segment::{self, Access, Cached, Found, LogWalker, Range, Segments, Sought};
@@ -153,6 +154,10 @@ impl segment::Segment for Arc<Segment> {
 
     fn in_use(&self) -> InUse {
         Segment::in_use(self)
+    }
+
+    fn dictionary(&self) -> Option<Arc<Dictionary>> {
+        self.summary().dictionary.clone()
     }
 
     fn left_at(&self, position: u64, next: Offset) {

@@ -16,7 +16,8 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DamagedRecord {
-    /// As it stands in the file. If its own header is lost, all its bytes count as payload, and its length is a share of the place.
+    /// As it stands in the file, or decompressed if it `is_corrected`. Of any other compressed record the stored bytes count as payload;
+    /// their first 16 are those of the record. So they do if its own header is lost, and its length is then a share of the place.
     pub record: Record,
     /// One flipped bit explains the damage, and `record` has that bit flipped back. Other damage is taken for that with a chance of
     /// 1 in 500,000 for each KiB of the record.
@@ -29,7 +30,7 @@ pub enum Replacement {
     /// The same record, such as a replica's. It is ignored if it lacks the stored checksum.
     Copy(Record),
     /// Another record, by which readers will know of the loss. Its headers and payload together must be as long as those of the
-    /// [`DamagedRecord`]. The damaged bytes are kept in `quarantine/`, unless the disk is short of space.
+    /// [`DamagedRecord`]. If that was decompressed, it is sure to fit only if it differs within the first 16 bytes. The damaged bytes are kept in `quarantine/`, unless the disk is short of space.
     Substitute(Record),
 }
 
@@ -192,17 +193,21 @@ impl Shared {
         Ok(Vec::new())
     }
 
-    /// Writes the header of one of its files again, as memory has it.
-    pub(super) fn restore_header(
+    /// Writes a damaged header, or a copy of a dictionary, that the scrub has found.
+    pub(super) fn restore(
         self: &Arc<Self>,
         segment: &Arc<Segment>,
+        write: Write<'_>,
         damage: &Damage,
-    ) -> Result<(), RecordRepairError> {
+    ) {
+        self.damage_stats().scrub_findings += 1;
         let _no_cut = self.pausing.lock().unwrap_or_else(PoisonError::into_inner);
-        let header = segment.header().encode();
-        self.overwrite(segment, Write { position: 0, bytes: &header[..SECTOR_LEN] })?;
-        self.note_repaired(damage, 1, 0);
-        Ok(())
+        match self.overwrite(segment, write) {
+            Ok(()) => self.note_repaired(damage, 1, 0),
+            Err(error) => {
+                tracing::error!(%damage, %error, "the damaged bytes cannot be written again")
+            }
+        }
     }
 
     /// Does nothing if the log has given the segment up. The caller holds `pausing`.

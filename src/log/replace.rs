@@ -6,7 +6,7 @@
 //! for a file that was only being taken, and offsets would start again (I8).
 
 use super::Shared;
-use super::commit::Failed;
+use super::commit::{Failed, Front};
 use super::state::{Chunk, State};
 use crate::error::{DiskContext, DiskError};
 use crate::fs::Write;
@@ -26,11 +26,9 @@ impl Shared {
     /// The first commit in such a file.
     pub(super) fn write_replacing(&self, chunk: &Chunk, spare: Spare) -> Result<(), Failed> {
         let segment = &chunk.segment;
-        let header = segment.header().encode();
-        let writes = [
-            Write { position: 0, bytes: &header },
-            Write { position: chunk.start, bytes: chunk.buffer.bytes() },
-        ];
+        let front = Front::of(chunk, true, None);
+        let data = Write { position: chunk.start, bytes: chunk.buffer.bytes() };
+        let writes = Vec::from_iter(front.as_deref().map(Front::write).into_iter().chain([data]));
         if let Err(error) = spare.file.write_and_sync(&writes) {
             self.delete_spare(&spare.path);
             return Err(Failed::untouched(DiskError::new("write and sync", &spare.path, error)));
@@ -51,7 +49,7 @@ impl Shared {
         for dir in [self.dir.as_path(), spares] {
             self.fs.sync_dir(dir).disk("sync", dir).map_err(Failed::written)?;
         }
-        self.counts.count(&*spare.file, (header.len() + chunk.buffer.len()) as u64);
+        self.counts.count(&*spare.file, writes.iter().map(|write| write.bytes.len() as u64).sum());
         self.files.put(segment.id, Arc::clone(&spare.file), Access::Write);
         Ok(())
     }

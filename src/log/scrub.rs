@@ -3,8 +3,11 @@
 use super::Shared;
 use super::state::Segment;
 use crate::error::{Damage, DiskContext, ReadError};
+use crate::format::compressed::needs_dictionary;
 use crate::format::header::Header;
 use crate::format::{RECORDS_POSITION, SECTOR_LEN};
+use crate::fs::Write;
+use crate::segment::dictionary::{POSITIONS, read_copy};
 use crate::segment::{FileId, Found, RangeWalker, Segments, Sought};
 use crate::types::Offset;
 use std::sync::Arc;
@@ -18,6 +21,8 @@ pub(crate) struct Checked {
     file: FileId,
     position: u64,
     next: Offset,
+    /// A record so far has needed the dictionary. Before that, a crash may have left one copy.
+    has_dictionary: bool,
 }
 
 impl Shared {
@@ -35,16 +40,25 @@ impl Shared {
         if checked.is_none() {
             self.check_header(&range.segment)?;
         }
-        let checked =
-            checked.get_or_insert(Checked { file, position: RECORDS_POSITION, next: base });
-        let from = checked.position;
+        let checked = checked.get_or_insert(Checked {
+            file,
+            position: RECORDS_POSITION,
+            next: base,
+            has_dictionary: false,
+        });
+        let (Checked { position: from, has_dictionary, .. }, segment) =
+            (*checked, Arc::clone(&range.segment));
         let mut walker = RangeWalker::open(self, range, (from, checked.next), checked.next)?;
         while checked.next < end && checked.position < from + STEP {
             checked.position += walker.step(self, checked.next, |found| {
                 show(found);
+                checked.has_dictionary |= needs_dictionary(found.header.flags);
                 found.header.record_len()
             })?;
             checked.next = checked.next.plus(1);
+        }
+        if checked.has_dictionary && !has_dictionary {
+            self.check_dictionary(&segment);
         }
         Ok((checked.position - from, checked.next < end))
     }
@@ -60,11 +74,25 @@ impl Shared {
             let (file, position, detail) =
                 (path.clone(), error.position(), error.to_string().into());
             let damage = Damage { file, position, offset: None, detail };
-            self.damage_stats().scrub_findings += 1;
-            if let Err(error) = self.restore_header(segment, &damage) {
-                tracing::error!(%damage, %error, "a header cannot be written again");
-            }
+            let header = segment.header().encode();
+            self.restore(segment, Write { position: 0, bytes: &header[..SECTOR_LEN] }, &damage);
         }
         Ok(())
+    }
+
+    /// Readers take the good copy of a dictionary, and say nothing of the other. If both are lost, the records show that.
+    fn check_dictionary(self: &Arc<Self>, segment: &Arc<Segment>) {
+        let (path, key) = (&segment.path, segment.key());
+        let Ok(file) = self.open_to_read(segment) else { return };
+        let read_at = |at, into: &mut [u8]| file.read_at(at, into);
+        let (good, saved, position) =
+            match POSITIONS.map(|at| read_copy(&read_at, key, at).unwrap_or_default()) {
+                [Some((good, saved)), None] => (good, saved, POSITIONS[1]),
+                [None, Some((good, saved))] => (good, saved, POSITIONS[0]),
+                _ => return,
+            };
+        let detail = "one copy of the dictionary is damaged".into();
+        let damage = Damage { file: path.clone(), position, offset: None, detail };
+        self.restore(segment, Write { position, bytes: &good.encode(key, saved) }, &damage);
     }
 }

@@ -5,6 +5,7 @@ use super::state::Segment;
 use super::{Log, Record, Shared};
 use crate::error::ReadError;
 use crate::format::RECORDS_POSITION;
+use crate::format::compressed::Dictionary;
 use crate::format::index::SparseIndex;
 use crate::segment::{Range, RangeWalker, Segments, Sought, Stamps, TimeSeek};
 use crate::types::Offset;
@@ -15,7 +16,11 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 pub(super) struct Summary {
     stamps: Option<Box<Stamps>>,
     /// May be an estimate, so only [`Shared::usage`] uses it.
-    pub(super) record_bytes: Option<u64>,
+    pub(super) record_bytes: Option<(u64, u64)>,
+    /// It never changes once it is set. It is dropped when the next file is durable, and readers then find it in the file.
+    pub(super) dictionary: Option<Arc<Dictionary>>,
+    /// What compression has saved in its durable records. After a crash it lacks those behind the checkpoint.
+    pub(super) saved: u64,
     /// The end of its records was looked for.
     pub(super) is_measured: bool,
     /// It was sealed before the log was opened, and nobody has looked for unused space in it.

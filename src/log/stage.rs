@@ -1,6 +1,7 @@
 //! Staging: offsets are assigned and records encoded into the buffers that commits write.
 
 use super::buffer::Buffer;
+use super::compress::len_to_try;
 use super::journal::Part;
 use super::place::{Fit, Missing, fit};
 use super::reserve::Lack;
@@ -9,11 +10,12 @@ use super::state::{Active, Segment, State, Status};
 use super::ticket::Dependency;
 use super::{Appended, NewRecord, Shared, Ticket};
 use crate::error::{AppendError, DiskContext, DiskError, PublishError};
+use crate::format::compressed::{self, PLAIN, needs_dictionary};
 use crate::format::header::Origin;
 use crate::format::index::Place;
 use crate::format::name::segment_file;
 use crate::format::record::{self, RecordHeader, record_len};
-use crate::format::{BLOCK_LEN, Key, RECORDS_POSITION, WINDOW};
+use crate::format::{BLOCK_LEN, RECORDS_POSITION, WINDOW};
 use crate::permit::Permit;
 use crate::planted::{self, Fault};
 use crate::segment::Access;
@@ -123,6 +125,8 @@ impl<'a> Batch<'a> {
 struct Buffers {
     one: Option<Buffer>,
     more: Vec<Buffer>,
+    /// Space to compress in, if the batch is to be compressed.
+    scratch: Option<Buffer>,
 }
 
 impl Buffers {
@@ -430,6 +434,9 @@ impl Shared {
         let first = state.next;
         let mut buffers = self.reserve_buffers(state, batch)?;
         permit.map(Permit::use_up).transpose()?;
+        if !state.compressor.skips(batch.total) {
+            buffers.scratch = self.scratch_for(state, batch);
+        }
         let mut times = batch.terms.millis.iter();
         for (new, len) in batch.records.iter().zip(batch.lens()) {
             let millis = times.next().map_or(now, |own| record::MILLIS_MAX.min(*own));
@@ -475,6 +482,20 @@ impl Shared {
         Ok(buffers)
     }
 
+    /// `None` if the batch is to stay plain.
+    fn scratch_for(&self, state: &State, batch: &Batch<'_>) -> Option<Buffer> {
+        let longest = batch.records.iter().filter_map(len_to_try).max()?;
+        // Its files were laid out for plain records. Shorter ones need no more files, unless one meets a file that is too small for it.
+        let fits =
+            |file: &Reserved| batch.lens().all(|len| len <= file.capacity - RECORDS_POSITION);
+        let is_tried = self.compresses.load(Ordering::Relaxed)
+            && state.reserved.iter().all(fits)
+            && self.compression.admits(batch.total, self.clock.elapsed());
+        let (mut scratch, len) = (Buffer::new(&self.buffers), compressed::scratch_len(longest));
+        (is_tried && scratch.reserve(len)).then(|| scratch.extend(len))?;
+        Some(scratch)
+    }
+
     fn stage_one(
         &self,
         state: &mut State,
@@ -495,6 +516,17 @@ impl Shared {
             unreachable!("a file and a chunk were begun above")
         };
         let (segment, position) = (&active.segment, active.staged);
+        let tried = buffers.scratch.as_mut().and_then(|scratch| {
+            state.compressor.enter_file(segment.id, || segment.summary().dictionary.clone());
+            state.compressor.compress(new, scratch.bytes_mut())
+        });
+        let (flags, new) =
+            tried.map_or((PLAIN, *new), |(flags, stored)| (flags, NewRecord::new(stored)));
+        if needs_dictionary(flags) && !std::mem::replace(&mut active.has_dictionary, true) {
+            segment.summary().dictionary.clone_from(&state.compressor.dictionary);
+            chunk.brings_dictionary = !planted::is(Fault::DictionaryNotWritten);
+        }
+        let (plain_len, len) = (len, record_len(new.headers.len(), new.payload.len()));
         #[allow(clippy::cast_possible_truncation, reason = "sizes were checked by Batch::check")]
         let (header, len_in_memory) = (
             RecordHeader {
@@ -503,13 +535,13 @@ impl Shared {
                 generation: segment.generation,
                 unsynced: unsynced(position - segment.durable()) as u32,
                 relative: (offset.0 - segment.base.0) as u32,
+                flags,
                 millis: now,
             },
             len as usize,
         );
-        let key = Key::new(segment.log, segment.generation, segment.base);
         let out = chunk.buffer.extend(len_in_memory);
-        record::encode(out, key, position, &header, new.headers, new.payload);
+        record::encode(out, segment.key(), position, &header, new.headers, new.payload);
         if position >= active.index_from {
             active.add_to_index(Place { position, nth: header.relative.into() });
         }
@@ -518,6 +550,7 @@ impl Shared {
         active.staged += len;
         chunk.end = offset.plus(1);
         chunk.record_bytes += len;
+        chunk.saved += plain_len - len;
         chunk.millis = chunk.millis.max(now);
         state.millis = state.millis.max(now);
         state.next = chunk.end;

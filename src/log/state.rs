@@ -1,6 +1,7 @@
 //! What a log knows of itself, behind its staging lock. No I/O happens under that lock.
 
 use super::buffer::Buffer;
+use super::compress::Compressor;
 use super::gather::Gather;
 use super::index::Bookmark;
 use super::journal::Entries;
@@ -11,9 +12,10 @@ use super::reserved::Reserved;
 use super::tail_block::TailBlock;
 use crate::error::{AppendError, CommitError, CommitFailure, DiskError, Outcome, Stopped};
 use crate::format::checkpoint::Checkpoint;
+use crate::format::compressed::SLOT_AT;
 use crate::format::header::{Header, InUse, Origin};
 use crate::format::index::{Place, SparseIndex, next_entry_from};
-use crate::format::{BLOCK_LEN, RECORDS_POSITION};
+use crate::format::{BLOCK_LEN, Key, RECORDS_POSITION, put};
 use crate::fs::{File, Lock};
 use crate::segment::{Cached, FileId};
 use crate::types::{Generation, LogId, Offset, SizeClass, WriteClass};
@@ -38,7 +40,7 @@ pub(crate) struct Segment {
     pub(crate) capacity: u64,
     /// The file's length: the capacity, unless it was shortened.
     pub(super) len: AtomicU64,
-    /// It has holes or shares its blocks, so its free part is no room.
+    /// It has holes, shares its blocks or could not be read, so its free part is no room.
     pub(super) lacks_blocks: bool,
     pub(crate) origin: Origin,
     pub(crate) created_millis: u64,
@@ -83,10 +85,27 @@ impl Segment {
         Checkpoint { generation, log, position: RECORDS_POSITION, next, millis }
     }
 
-    /// The checkpoint with the file's sparse index.
-    pub(super) fn checkpoint_block(&self, checkpoint: &Checkpoint) -> [u8; BLOCK_LEN] {
-        let mut block = checkpoint.encode();
+    pub(super) fn key(&self) -> Key {
+        Key::new(self.log, self.generation, self.base)
+    }
+
+    /// The header with the file's dictionary.
+    pub(super) fn header_block(&self) -> [u8; BLOCK_LEN] {
+        self.with_dictionary(self.header().encode())
+    }
+
+    /// The checkpoint, if there is one, with the file's sparse index and its dictionary.
+    pub(super) fn checkpoint_block(&self, checkpoint: Option<&Checkpoint>) -> [u8; BLOCK_LEN] {
+        let mut block = checkpoint.map_or([0; BLOCK_LEN], Checkpoint::encode);
         self.summary().index.put_into(&mut block);
+        self.with_dictionary(block)
+    }
+
+    fn with_dictionary(&self, mut block: [u8; BLOCK_LEN]) -> [u8; BLOCK_LEN] {
+        let summary = self.summary();
+        if let Some(dictionary) = &summary.dictionary {
+            put(&mut block, SLOT_AT, &dictionary.encode(self.key(), summary.saved));
+        }
         block
     }
 
@@ -133,6 +152,10 @@ pub(crate) struct Chunk {
     pub(crate) millis: u64,
     /// Bytes of records, the tail block's image not counted.
     pub(crate) record_bytes: u64,
+    /// What its records would take more if none were compressed.
+    pub(super) saved: u64,
+    /// Its records are the first to need the dictionary, so its commit writes that too.
+    pub(super) brings_dictionary: bool,
     /// Zeroes that the commit adds, to write whole blocks.
     pub(crate) padding: usize,
 }
@@ -167,6 +190,8 @@ pub(crate) struct Active {
     pub(crate) begun: Option<(Duration, u64)>,
     /// What the log had written lately when it began this file.
     pub(super) written_before: u64,
+    /// A chunk has brought the dictionary. One that a recovery has found may not be durable, so it is brought again.
+    pub(super) has_dictionary: bool,
 }
 
 impl Active {
@@ -190,6 +215,7 @@ impl Active {
             early_from,
             begun: None,
             written_before: 0,
+            has_dictionary: false,
         }
     }
 
@@ -343,6 +369,7 @@ pub(crate) struct State {
     /// Its records in the journal. They continue `durable`, and `next` counts only what is staged for its own files.
     pub(super) journaled: Journaled,
     pub(super) entries: Entries,
+    pub(super) compressor: Compressor,
 }
 
 impl State {
@@ -392,6 +419,8 @@ impl State {
             end: self.next,
             millis: self.millis,
             record_bytes: 0,
+            saved: 0,
+            brings_dictionary: false,
             padding: 0,
         });
         self.next_seq += 1;

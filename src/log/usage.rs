@@ -2,7 +2,6 @@
 
 use super::Shared;
 use super::state::Status;
-use crate::format::RECORDS_POSITION;
 use crate::segment::usage::{LogUsage, by_average, record_bytes};
 use std::sync::{Arc, Weak};
 
@@ -16,6 +15,7 @@ impl Shared {
         }
         let mut usage = LogUsage {
             live: state.journaled.bytes,
+            saved: 0,
             waiting: state.retired.iter().map(|file| file.len()).sum(),
             pinned: state.pinned.iter().filter_map(Weak::upgrade).map(|file| file.len()).sum(),
         };
@@ -26,18 +26,19 @@ impl Shared {
         drop(state);
         for (file, end) in files {
             let Some(file) = file.upgrade() else { continue };
-            let mut bytes = file.durable().saturating_sub(RECORDS_POSITION);
+            let (mut bytes, mut saved) = (file.held(), file.summary().saved);
             // Recovery does not read sealed files, and takes them for full.
             if file.durable() >= file.len() {
                 let known = file.summary().record_bytes;
                 let found = known.or_else(|| record_bytes(&*self.fs, &file.path, Some(end)));
                 file.summary().record_bytes = found;
-                bytes = found.unwrap_or(bytes);
+                (bytes, saved) = found.unwrap_or((bytes, saved));
             }
             let [gone, all] = [truncated.min(end), end].map(|to| to.0.saturating_sub(file.base.0));
             let waiting = by_average(bytes, gone, all);
             usage.waiting += waiting;
             usage.live += bytes - waiting;
+            usage.saved += saved - by_average(saved, gone, all);
         }
         Some(usage)
     }

@@ -172,9 +172,7 @@ impl NodeBuilder {
         if let Some(last) = last_generation {
             pool.set_last_generation(last);
         }
-        let mut open = |dir: &PathBuf| {
-            DataDir::open(&fs, &clock, dir, options.segment_size, options.create, &mut pool)
-        };
+        let mut open = |dir: &PathBuf| DataDir::open(&fs, &clock, dir, &options, &mut pool);
         let dirs = dirs.iter().map(&mut open).collect::<Result<Vec<_>, _>>()?;
         if keeps_reserve {
             dirs.iter().for_each(|dir| dir.source.keep_reserve());

@@ -1,18 +1,17 @@
 //! One data directory: its lock, its layout, its sub-directories, the names of its logs.
 
+use super::NodeOptions;
 use super::folders::Folders;
+use super::layout::Layout;
 use crate::clock::Clock;
 use crate::error::{DiskContext, DiskError, OpenError};
-use crate::format::header::Header;
-use crate::format::layout::{self, ClassSizes, LayoutError};
 use crate::format::name::{LogName, parse_segment_file, segment_file};
-use crate::format::{JOURNAL_VERSION, LAYOUT_VERSION, SECTOR_LEN, correct, journal};
-use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
+use crate::fs::{DirEntry, FileKind, FileSystem, Lock, is_no_space};
 use crate::log::Journal;
 use crate::planted::{self, Fault};
 use crate::pool::{Shelf, SparePool, sync_below};
 use crate::recovery::{Contents, DIRS, NotSynced, sync_dirs};
-use crate::types::{Offset, SizeClass};
+use crate::types::Offset;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -24,6 +23,7 @@ pub(super) struct DataDir {
     pub(super) logs: PathBuf,
     pub(super) trash: PathBuf,
     pub(super) source: Arc<Shelf>,
+    pub(super) layout: Arc<Layout>,
     pub(super) has_ballast: bool,
     pub(super) committing: Arc<crate::log::Committing>,
     /// Set while the node is opened.
@@ -44,7 +44,7 @@ fn buried_as(path: &Path, extension: &str) -> Option<u64> {
     u64::from_str_radix(stem, 16).ok().filter(|_| path.extension().unwrap_or_default() == extension)
 }
 
-fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
+pub(super) fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
     OpenError::Foreign { path: path.to_path_buf(), reason: reason.into() }
 }
 
@@ -75,12 +75,11 @@ impl DataDir {
         fs: &Arc<dyn FileSystem>,
         clock: &Arc<dyn Clock>,
         path: &Path,
-        segment_size: u64,
-        create: bool,
+        options: &NodeOptions,
         pool: &mut SparePool,
     ) -> Result<Self, OpenError> {
-        Self::make(&**fs, path, create)?;
-        check_ours(&**fs, path, create)?;
+        Self::make(&**fs, path, options.create)?;
+        check_ours(&**fs, path, options.create)?;
         let lock_path = path.join("LOCK");
         let lock = match fs.lock(&lock_path) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -97,15 +96,16 @@ impl DataDir {
         if !planted::is(Fault::NamesNotSyncedAtOpen) {
             fs.sync_dir(&spares).disk("sync", &spares)?;
         }
-        let (sizes, had_journal) = read_layout(&**fs, path, segment_size)?;
+        let (layout, had_journal) = Layout::open(&**fs, path, options)?;
         let logs = path.join("logs");
-        let source = pool.add(fs, clock, &spares, &logs, sizes).disk("look at", &spares)?;
+        let source = pool.add(fs, clock, &spares, &logs, layout.sizes).disk("look at", &spares)?;
         let this = Self {
             path: path.to_path_buf(),
             logs,
             trash: path.join("trash"),
             has_ballast: fs.keep_ballast(path),
             committing: Arc::default(),
+            layout: layout.into(),
             source,
             journal: OnceLock::new(),
             had_journal,
@@ -429,7 +429,7 @@ fn empty_dir(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
 /// Makes the path of a data directory that has no `LAYOUT` yet durable: it may have been made by a process that died
 /// before it could, and with the name all would be gone that is ever confirmed in it [R]. Where there is a `LAYOUT`, this
 /// was done.
-fn sync_own_name(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
+pub(super) fn sync_own_name(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
     if planted::is(Fault::DataDirNotSynced) {
         return Ok(());
     }
@@ -448,122 +448,4 @@ fn sync_own_name(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
         }
     }
     Ok(())
-}
-
-/// Reads `LAYOUT`; makes it in a new directory, and again where it is missing or empty beside good segments. Also says whether there
-/// is a journal.
-fn read_layout(
-    fs: &dyn FileSystem,
-    path: &Path,
-    segment_size: u64,
-) -> Result<(ClassSizes, bool), OpenError> {
-    let file = path.join("LAYOUT");
-    let temporary = path.join("LAYOUT.tmp");
-    match fs.remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(DiskError::new("remove", &temporary, error).into());
-        }
-        _ => {}
-    }
-    let mut text = match fs.open_read(&file) {
-        Ok(open) => {
-            let mut text = vec![0; 4096];
-            let read = open.read_at(0, &mut text).disk("read", &file)?;
-            text.truncate(read);
-            text
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(DiskError::new("open", &file, error).into()),
-    };
-    let has_journal = || match fs.metadata(&path.join(journal::DIR)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        found => found.disk("look at", &path.join(journal::DIR)).map(|_| true),
-    };
-    let is_right = |text: &[u8]| layout::parse_version(text).is_ok();
-    if !is_right(&text) && correct::by_trying(&mut text, is_right) {
-        let write = [Write { position: 0, bytes: &text }];
-        let written = fs.open_write(&file).and_then(|open| open.write_and_sync(&write));
-        tracing::warn!(path = %file.display(), ?written, "a flipped bit was corrected");
-    }
-    match layout::parse_version(&text) {
-        Ok((sizes, version)) => return Ok((sizes, version == JOURNAL_VERSION && has_journal()?)),
-        Err(LayoutError::Empty) => {}
-        Err(error) => return Err(foreign(&file, error.to_string())),
-    }
-    let sizes = match largest_main(fs, &path.join("logs"))? {
-        Some(main) => {
-            tracing::warn!(path = %file.display(), "the layout file is rebuilt from the segment files");
-            ClassSizes::from_main(main)
-        }
-        None => {
-            let total = fs.space(path).disk("ask for the free space of", path)?.total;
-            ClassSizes::for_file_system(segment_size, total)
-        }
-    };
-    sync_own_name(fs, path)?;
-    let has_journal = has_journal()?;
-    write_layout(fs, path, &sizes, if has_journal { JOURNAL_VERSION } else { LAYOUT_VERSION })?;
-    Ok((sizes, has_journal))
-}
-
-fn write_layout(
-    fs: &dyn FileSystem,
-    path: &Path,
-    sizes: &ClassSizes,
-    version: u16,
-) -> Result<(), DiskError> {
-    let temporary = path.join("LAYOUT.tmp");
-    let new = fs.create(&temporary).disk("make", &temporary)?;
-    let text = layout::encode_version(sizes, version);
-    new.write_and_sync(&[Write { position: 0, bytes: text.as_bytes() }])
-        .disk("write", &temporary)?;
-    fs.rename(&temporary, &path.join("LAYOUT")).disk("rename", &temporary)?;
-    fs.sync_dir(path).disk("sync", path)
-}
-
-/// Makes the journal's directory. `LAYOUT` changes first, so that no version which would ignore the journal opens it.
-pub(super) fn make_journal(
-    fs: &dyn FileSystem,
-    path: &Path,
-    sizes: &ClassSizes,
-) -> Result<(), DiskError> {
-    // An earlier try may have left it.
-    let _ = fs.remove_file(&path.join("LAYOUT.tmp"));
-    write_layout(fs, path, sizes, JOURNAL_VERSION)?;
-    let dir = path.join(journal::DIR);
-    match fs.create_dir(&dir) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made.disk("make", &dir)?,
-    }
-    fs.sync_dir(path).disk("sync", path)
-}
-
-/// The size of main files as the headers below `dir` tell it.
-fn largest_main(fs: &dyn FileSystem, dir: &Path) -> Result<Option<u64>, OpenError> {
-    let mut main = None;
-    let mut dirs = vec![dir.to_path_buf()];
-    while let Some(dir) = dirs.pop() {
-        for entry in fs.list(&dir).disk("list", &dir)? {
-            let path = dir.join(&entry.name);
-            if entry.kind == FileKind::Directory {
-                dirs.push(path);
-            } else if entry.kind == FileKind::File && parse_segment_file(&entry.name).is_some() {
-                let mut sector = [0; SECTOR_LEN];
-                let open = fs.open_read(&path).disk("open", &path)?;
-                open.read_at(0, &mut sector).disk("read", &path)?;
-                if let Ok(header) = Header::parse(&sector) {
-                    let scale = match header.class {
-                        SizeClass::Tiny => 256,
-                        SizeClass::Small => 8,
-                        SizeClass::Main => 1,
-                    };
-                    // Classes below 64 KiB are raised to it, so the largest answer is the nearest.
-                    let floor = crate::format::layout::TINY_MIN;
-                    let exact = scale == 1 || header.capacity > floor;
-                    main = main.max(exact.then_some(header.capacity * scale));
-                }
-            }
-        }
-    }
-    Ok(main)
 }

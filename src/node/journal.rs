@@ -1,7 +1,7 @@
 //! The node's part in a data directory's journal: opening it, and opening the closed logs whose records are in it.
 
 use super::Inner;
-use super::data_dir::{DataDir, make_journal};
+use super::data_dir::DataDir;
 use super::upkeep::VISITS_A_TURN;
 use crate::error::OpenError;
 use crate::format::journal::DIR;
@@ -18,9 +18,10 @@ impl Inner {
         let name = LogName::new(DIR).expect("a valid name");
         let mut parts = self.parts(&name, dir, dir.path.clone())?;
         parts.dir.push(DIR);
-        let (fs, path, source) = (Arc::clone(&self.fs), dir.path.clone(), Arc::clone(&dir.source));
+        let (fs, layout, source) =
+            (Arc::clone(&self.fs), Arc::clone(&dir.layout), Arc::clone(&dir.source));
         let make = move |class: WriteClass| loop {
-            match make_journal(&*fs, &path, &source.sizes()) {
+            match layout.make_journal(&*fs) {
                 Err(error) if error.is_no_space() && source.make_room(class) => {}
                 made => return made,
             }
@@ -62,7 +63,7 @@ impl Inner {
     }
 
     /// The bytes that the journal's disk has left before level soft.
-    fn headroom(&self, journal: &Journal) -> u64 {
+    pub(super) fn headroom(&self, journal: &Journal) -> u64 {
         let disks = self.watch.pressure().disks;
         let disk = disks.iter().find(|disk| disk.device == journal.device());
         disk.map_or(0, |disk| disk.free.saturating_sub(disk.thresholds.soft))

@@ -6,6 +6,7 @@ mod data_dir;
 mod folders;
 mod hub;
 mod journal;
+mod layout;
 mod options;
 mod pressure;
 mod private;
@@ -233,6 +234,7 @@ impl Inner {
             counts: Arc::clone(&self.counts),
             damage_stats: Arc::clone(&self.damage_stats),
             committing: Arc::clone(&dir.committing),
+            compression: Arc::clone(&dir.layout.compression),
             recent: Arc::clone(&self.recent),
         })
     }

@@ -41,6 +41,9 @@ pub struct NodeOptions {
     /// Let small commits of several logs share a sync, through the journal of their data directory; true by default.
     /// An [`AtomicCommit`](crate::AtomicCommit) always uses the journal.
     pub journal: bool,
+    /// Let logs [compress](crate::LogOptions::compress) their records; true by default. The directory then gets layout 2, which versions
+    /// before 0.5 refuse. [`Node::start_compressing`](crate::Node::start_compressing) switches it on later.
+    pub compress: bool,
     /// For tests: small appends use the journal even when no other log is busy.
     #[doc(hidden)]
     pub always_journal: bool,
@@ -65,6 +68,7 @@ impl Default for NodeOptions {
             recent_max: 32 << 20,
             gather: true,
             journal: true,
+            compress: true,
             always_journal: false,
             create: true,
             limits: Limits::default(),

@@ -63,6 +63,8 @@ impl Inner {
         shrink(oversized);
         self.keep_up();
         for dir in &self.dirs {
+            dir.layout.raise_if_wanted(&*self.fs);
+            dir.layout.compression.note_free(self.headroom(dir.journal()));
             if dir.has_ballast {
                 self.fs.keep_ballast(&dir.path);
             }

@@ -31,7 +31,8 @@ mod tests {
     fn open(dir: &Path, records: usize) -> (Node, Log) {
         let options =
             NodeOptions { segment_size: 64 << 10, record_max: 32 << 10, ..NodeOptions::default() };
-        let options = NodeOptions { idle_checkpoint: std::time::Duration::ZERO, ..options };
+        let options =
+            NodeOptions { idle_checkpoint: std::time::Duration::ZERO, compress: false, ..options };
         let node = Node::builder(dir)
             .options(options)
             .without_threads()

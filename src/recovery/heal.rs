@@ -2,13 +2,14 @@
 
 use super::tail::TailFacts;
 use super::{Context, SegmentInfo, Tail};
+use crate::format::compressed::SLOT_LEN;
 use crate::format::header::{Header, InUse, Origin};
 use crate::format::name::segment_file;
 use crate::format::record::{self, RecordHeader};
 use crate::format::{Key, RECORDS_POSITION};
 use crate::fs::{FileSystem, Write};
 use crate::planted::{self, Fault};
-use crate::segment::{Reuse, Spare, Step, Walker, Want, install, rename_in};
+use crate::segment::{Reuse, Spare, Step, Walker, Want, dictionary, install, rename_in};
 use crate::types::{LogId, Offset, WriteClass};
 use std::io;
 use std::path::Path;
@@ -23,6 +24,7 @@ pub(super) struct Healed {
 /// Records of the failed file encoded for the new one.
 struct Carried {
     bytes: Vec<u8>,
+    dictionary: Option<[u8; SLOT_LEN]>,
     next: Offset,
     millis: u64,
 }
@@ -78,7 +80,8 @@ pub(super) fn heal(
         created_millis: ctx.clock.unix_millis(),
         in_use: Some(in_use),
     };
-    let writes = [Write { position: RECORDS_POSITION, bytes: &carried.bytes }];
+    let records = Write { position: RECORDS_POSITION, bytes: &carried.bytes };
+    let writes = Vec::from_iter(dictionary::writes(carried.dictionary.as_ref()).chain([records]));
     let name = segment_file(base);
     let spares = ctx.source.spares_dir();
     let rename = |to: &Path| rename_in(ctx.fs, ctx.source, &spare, to);
@@ -121,8 +124,9 @@ fn carry(
     let end = tail.end.position;
     let mut walker = Walker::with_key(&*file, key, failed.generation, failed.base, from, end);
     let new_key = Key::new(log, spare.generation, base);
-    let mut carried = Carried { bytes: Vec::new(), next: base, millis: tail.vouched.millis };
-    while let Step::Record(found) = walker.step()? {
+    let mut carried =
+        Carried { bytes: Vec::new(), dictionary: None, next: base, millis: tail.vouched.millis };
+    while let Step::Record(found) = walker.step_stored()? {
         if planted::is(Fault::HealAtOpenCarriesNothing) {
             break;
         }
@@ -142,6 +146,8 @@ fn carry(
         carried.next = found.offset.plus(1);
         carried.millis = carried.millis.max(found.header.millis);
     }
+    let used = walker.dictionary.filter(|_| !planted::is(Fault::DictionaryNotCarried));
+    carried.dictionary = used.map(|used| used.encode(new_key, 0));
     if RECORDS_POSITION + carried.bytes.len() as u64 > spare.capacity {
         return Err(io::Error::other("the records do not fit the new file"));
     }

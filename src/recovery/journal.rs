@@ -51,6 +51,7 @@ impl JournalRecord {
         let header = RecordHeader {
             payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
             headers_len: self.headers_len,
+            flags: 0,
             generation: Generation::FIRST,
             unsynced: 0,
             relative: 0,

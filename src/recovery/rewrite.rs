@@ -2,12 +2,13 @@
 
 use super::tail::TailFacts;
 use super::{RecoveryReport, SegmentInfo, zero};
+use crate::format::compressed::SLOT_AT;
 use crate::format::header::Header;
 use crate::format::record::HEADER_LEN;
 use crate::format::{BLOCK_LEN, Key, SECTOR_LEN, SETTLING, SETTLING_POSITION, WINDOW};
 use crate::fs::File;
 use crate::planted::{self, Fault};
-use crate::segment::{Step, Walker};
+use crate::segment::{Step, Walker, dictionary};
 use crate::types::LogId;
 use std::io;
 
@@ -64,12 +65,23 @@ pub(super) fn make_durable(
     tail: &TailFacts,
     report: &mut RecoveryReport,
 ) -> io::Result<()> {
+    // The commit that brought the dictionary may be among those that nothing vouches for.
+    let read_at = |at, into: &mut [u8]| file.read_at(at, into);
+    let key = Key::new(log, segment.generation, segment.base);
+    let found =
+        dictionary::read(&read_at, key)?.filter(|_| !planted::is(Fault::DictionaryNotWrittenAgain));
+    let slot = found.map(|found| found.encode(key, dictionary::saved(&read_at, key)));
+    let mut block = header.encode();
+    if let Some(slot) = &slot {
+        block[SLOT_AT..].copy_from_slice(slot);
+        file.write_at(dictionary::POSITIONS[1], slot)?;
+    }
     if needs.beyond {
-        return change_beyond(file, segment, log, header, tail, report);
+        return change_beyond(file, segment, log, block, tail, report);
     }
     let mut written = 0;
-    if needs.header {
-        file.write_at(0, &header.encode())?;
+    if needs.header || slot.is_some() {
+        file.write_at(0, &block)?;
         written += BLOCK;
     }
     if needs.tail {
@@ -89,7 +101,7 @@ fn change_beyond(
     file: &dyn File,
     segment: &SegmentInfo,
     log: LogId,
-    header: &Header,
+    mut header_block: [u8; BLOCK_LEN],
     tail: &TailFacts,
     report: &mut RecoveryReport,
 ) -> io::Result<()> {
@@ -103,9 +115,8 @@ fn change_beyond(
     if planted::is(Fault::TailNotWrittenAgain) {
         file.write_at(SETTLING_POSITION, &SETTLING)?;
     } else {
-        let mut block = header.encode();
-        block[MARK..MARK + SETTLING.len()].copy_from_slice(&SETTLING);
-        file.write_at(0, &block)?;
+        header_block[MARK..MARK + SETTLING.len()].copy_from_slice(&SETTLING);
+        file.write_at(0, &header_block)?;
         written += BLOCK + write_again(file, tail.vouched.position, window_at)?;
     }
     written += write_window(file, segment, log, tail, window_at, report)?;
@@ -142,7 +153,7 @@ fn walk_again(
     let end = tail.end.position;
     let mut walker = Walker::with_key(file, key, segment.generation, segment.base, from, end);
     while walker.position() < end {
-        if let Step::Stop(error) = walker.step()? {
+        if let Step::Stop(error) = walker.step_stored()? {
             let position = walker.position();
             return Err(io::Error::other(format!("byte {position}, read again: {error}")));
         }

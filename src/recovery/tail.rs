@@ -225,8 +225,11 @@ pub(crate) fn scan(
                 break None;
             }
             let position = end.position;
-            let step =
-                walker.step().map_err(RecoverError::io("reading records", path, position))?;
+            let step = walker.step_stored().map_err(RecoverError::io(
+                "reading records",
+                path,
+                position,
+            ))?;
             let found = match step {
                 Step::Record(found) => found,
                 Step::Stop(error) => break Some(error),

@@ -2,6 +2,7 @@
 
 use super::NewSegment;
 use crate::format::checkpoint::Checkpoint;
+use crate::format::compressed::SLOT_LEN;
 use crate::format::header::{Header, InUse};
 use crate::format::name::segment_file;
 use crate::format::record::{self, HEADER_LEN, RecordHeader};
@@ -9,7 +10,7 @@ use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, RECORDS_POSITION};
 use crate::fs::{File, FileSystem, Write};
 use crate::inspect::cursor::{Cursor, Next};
 use crate::inspect::window::Window;
-use crate::segment::{Found, Spare, install};
+use crate::segment::{Found, Spare, dictionary, install};
 use crate::types::{Generation, WriteClass};
 use std::io;
 use std::path::Path;
@@ -36,9 +37,10 @@ pub(super) fn make(
         _ => {}
     }
     let file = fs.create(&path)?;
-    let result = fill(fs, &file, header, in_use, new).and_then(|checkpoint| {
+    let result = fill(fs, &file, header, in_use, new).and_then(|(checkpoint, slot)| {
         let block = checkpoint.encode();
-        let writes = [Write { position: CHECKPOINT_POSITION, bytes: &block }];
+        let mut writes = vec![Write { position: CHECKPOINT_POSITION, bytes: &block }];
+        writes.extend(dictionary::writes(slot.as_ref()));
         let spare = Spare {
             path: path.clone(),
             file,
@@ -60,14 +62,15 @@ pub(super) fn make(
     result
 }
 
-/// Writes the records and, behind them, zeroes up to the file's end. Gives a checkpoint that vouches for all of them.
+/// Writes the records and, behind them, zeroes up to the file's end. Gives a checkpoint that vouches for all of them, and
+/// their dictionary.
 fn fill(
     fs: &dyn FileSystem,
     file: &Arc<dyn File>,
     header: &Header,
     in_use: &InUse,
     new: &NewSegment,
-) -> io::Result<Checkpoint> {
+) -> io::Result<(Checkpoint, Option<[u8; SLOT_LEN]>)> {
     match file.allocate(header.capacity) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         other => other?,
@@ -88,6 +91,7 @@ fn fill(
         )?;
         (millis, next) = (millis.max(record.millis), next.plus(1));
     }
+    let mut slot = None;
     if let Some(records) = &new.records {
         let source = fs.open_read(&records.from)?;
         let end = source.len()?;
@@ -98,6 +102,7 @@ fn fill(
             millis = millis.max(carry(&mut cursor, &mut out, key, header.generation, relative)?);
             next = next.plus(1);
         }
+        slot = cursor.dictionary.map(|used| used.encode(key, 0));
     }
     let position = out.end();
     if position > header.capacity {
@@ -105,7 +110,7 @@ fn fill(
     }
     out.zeroes(header.capacity)?;
     let (generation, log) = (header.generation, in_use.log);
-    Ok(Checkpoint { generation, log, position, next, millis })
+    Ok((Checkpoint { generation, log, position, next, millis }, slot))
 }
 
 /// Moves one record over; gives its stamp.

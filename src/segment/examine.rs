@@ -1,5 +1,7 @@
 //! Reads a record that a walk has stopped at, as far as its checksums allow.
 
+use super::dictionary::{self, ReadAt};
+use crate::format::compressed::{self, PLAIN};
 use crate::format::record::{self, HEADER_LEN, Parsed, RecordError};
 use crate::format::{Key, correct};
 use crate::types::Generation;
@@ -22,6 +24,9 @@ pub(crate) enum Body {
 #[derive(Debug)]
 pub(crate) struct Examined {
     pub(crate) parsed: Parsed,
+    /// Its body as it is stored, with a flipped bit corrected.
+    pub(crate) stored: Vec<u8>,
+    /// As they were appended. Of a compressed record that stays damaged, the stored bytes count as payload.
     pub(crate) headers: Vec<u8>,
     pub(crate) payload: Vec<u8>,
     pub(crate) body: Body,
@@ -30,7 +35,7 @@ pub(crate) struct Examined {
 /// Examines the record with this relative offset at `position`, in a file that ends at `end`. `None` if more than a bit of its header
 /// is wrong.
 pub(crate) fn examine(
-    read_at: impl Fn(u64, &mut [u8]) -> io::Result<usize>,
+    read_at: impl ReadAt,
     (key, generation): (Key, Generation),
     (position, relative): (u64, u64),
     end: u64,
@@ -46,16 +51,26 @@ pub(crate) fn examine(
     }
     let Some(parsed) = parse(&head) else { return Ok(None) };
     let headers_len = usize::from(parsed.header.headers_len);
-    let mut headers = vec![0; headers_len + parsed.header.payload_len as usize];
-    read_at(position + HEADER_LEN as u64, &mut headers)?;
-    let body = match record::check_body(&parsed, key, position, &headers) {
+    let mut stored = vec![0; headers_len + parsed.header.payload_len as usize];
+    read_at(position + HEADER_LEN as u64, &mut stored)?;
+    let body = match record::check_body(&parsed, key, position, &stored) {
         Err(RecordError::BodyCrc { found, expected }) => {
-            let is_corrected = headers.len() <= CORRECTED_MAX
-                && correct::by_checksum(&mut headers, found ^ expected);
+            let is_corrected = stored.len() <= CORRECTED_MAX
+                && correct::by_checksum(&mut stored, found ^ expected);
             if is_corrected { Body::Corrected } else { Body::Damaged }
         }
         _ => Body::Intact,
     };
-    let payload = headers.split_off(headers_len);
-    Ok(Some(Examined { parsed, headers, payload, body }))
+    let (parts, mut known, mut plain) = (stored.split_at(headers_len), None, Vec::new());
+    let decoded = dictionary::check(&read_at, key, parsed.header.flags, &mut known)?
+        .ok()
+        .filter(|()| body != Body::Damaged || parsed.header.flags == PLAIN)
+        .and_then(|()| {
+            compressed::decode(&parsed.header, parts, known.as_deref(), &mut plain).ok()
+        });
+    let (headers, payload, body) = match decoded {
+        Some((headers, payload)) => (headers.to_vec(), payload.to_vec(), body),
+        None => (Vec::new(), [parts.1, parts.0].concat(), Body::Damaged),
+    };
+    Ok(Some(Examined { parsed, stored, headers, payload, body }))
 }

@@ -8,6 +8,7 @@
 use super::{Found, Memory, READ_AHEAD, Step, Walker};
 use crate::error::{Damage, DiskError, ReadError};
 use crate::format::Key;
+use crate::format::compressed::Dictionary;
 use crate::format::header::InUse;
 use crate::format::record::{RecordError, RecordHeader};
 use crate::fs::File;
@@ -16,7 +17,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{ControlFlow, Deref};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// What is looked for in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +50,10 @@ pub trait Segment: Debug + PartialEq {
     fn generation(&self) -> Generation;
     /// What its header says.
     fn in_use(&self) -> InUse;
+    /// Its dictionary, if that is in memory.
+    fn dictionary(&self) -> Option<Arc<Dictionary>> {
+        None
+    }
     /// A walk has closed the file before the record `next`.
     fn left_at(&self, _position: u64, _next: Offset) {}
 }
@@ -156,7 +161,8 @@ impl<S: Segment> RangeWalker<S> {
         let (generation, in_use) = (segment.generation(), segment.in_use());
         let key = Key::new(in_use.log, generation, in_use.base);
         let end = range.end_position;
-        let walker = Walker::with_key(file, key, generation, in_use.base, start, end);
+        let mut walker = Walker::with_key(file, key, generation, in_use.base, start, end);
+        walker.dictionary = segment.dictionary();
         Ok(Self { range, walker })
     }
 

@@ -2,6 +2,7 @@
 
 mod cut;
 mod descriptors;
+pub(crate) mod dictionary;
 mod examine;
 mod files;
 mod install;

@@ -79,8 +79,11 @@ pub(crate) fn place_near<L: Segments>(
             *(if search.may_end_early { &mut search.low } else { &mut search.high }) = place;
         }
         if index::entries(&block).next().is_some() && !search.may_end_early {
-            let before = index::entries(&block).take_while(|entry| entry.nth <= search.wanted);
-            near = Some(before.last().unwrap_or(low));
+            let is_before = |entry: &Place| entry.nth <= search.wanted;
+            let before = index::entries(&block).take_while(is_before).last().unwrap_or(low);
+            let after = index::entries(&block).find(|entry| !is_before(entry));
+            search.narrow(before, after);
+            near = Some(before);
         }
     }
     // The reader's walk reports an error if it needs those bytes.
@@ -142,6 +145,19 @@ impl Search<'_> {
             halves = is_slow && !halves && missed.is_none() && !self.may_end_early;
         }
         Ok(())
+    }
+
+    /// Searches only between two entries of the index, if the first is right. A wrong second one only lengthens the reader's walk.
+    fn narrow(&mut self, before: Place, after: Option<Place>) {
+        if let Ok(Some(found)) = self.first_in(before.position..before.position + RECORD_ALIGN)
+            && found.nth <= self.wanted
+            && found.position < self.high.position
+        {
+            self.low = found;
+            let between = found.position + BLOCK..self.high.position;
+            self.high =
+                after.filter(|after| between.contains(&after.position)).unwrap_or(self.high);
+        }
     }
 
     /// Passes over the records behind a place, if that place is right. An index lacks entries after a crash, so the walk is bounded.

@@ -1,11 +1,15 @@
 //! Walks the records of a segment file, one after the other, from a position where one is expected.
 
+use super::dictionary;
+use crate::format::compressed::{self, Dictionary, PLAIN};
 use crate::format::record::{self, HEADER_LEN, Parsed, RecordError, RecordHeader};
 use crate::format::{Key, RECORDS_POSITION, header::Header};
 use crate::fs::File;
+use crate::planted::{self, Fault};
 use crate::types::{Generation, LogId, Offset};
 use std::io;
 use std::ops::Deref;
+use std::sync::Arc;
 
 /// A valid record.
 #[derive(Clone, Copy, Debug)]
@@ -47,19 +51,21 @@ const PAGE: usize = 4096;
 #[derive(Debug, Default)]
 pub struct Memory {
     buffer: Vec<u8>,
+    plain: Vec<u8>,
     ahead: usize,
 }
 
 impl Memory {
     /// Gives the buffer back, if it is large.
     pub(super) fn rest(&mut self) {
-        if self.buffer.len() > FIRST + PAGE {
+        if self.buffer.len().max(self.plain.len()) > FIRST + PAGE {
             *self = Self::default();
         }
     }
 }
 
-/// A walk over one file, borrowed or shared. Holds one buffer, as large as the read-ahead or the largest record met.
+/// A walk over one file, borrowed or shared. Holds a buffer as large as the read-ahead or the largest record met, and one for a
+/// decompressed record.
 #[derive(Debug)]
 pub struct Walker<F> {
     file: F,
@@ -79,6 +85,9 @@ pub struct Walker<F> {
     /// Where what has been read ends in it.
     filled: usize,
     bytes_read: u64,
+    /// It is read when a record first needs it.
+    pub(crate) dictionary: Option<Arc<Dictionary>>,
+    plain: Vec<u8>,
 }
 
 impl<F> Walker<F>
@@ -132,6 +141,8 @@ where
             start: 0,
             filled: 0,
             bytes_read: 0,
+            dictionary: None,
+            plain: Vec::new(),
         }
     }
 
@@ -147,7 +158,7 @@ where
     #[must_use]
     pub fn with_memory(mut self, memory: Memory) -> Self {
         self.ahead = memory.ahead.max(self.ahead).min(self.read_ahead);
-        self.buffer = memory.buffer;
+        (self.buffer, self.plain) = (memory.buffer, memory.plain);
         self
     }
 
@@ -168,13 +179,13 @@ where
     /// Ends the walk, and leaves its memory to the next one.
     #[must_use]
     pub fn into_memory(self) -> Memory {
-        Memory { buffer: self.buffer, ahead: self.ahead }
+        Memory { buffer: self.buffer, plain: self.plain, ahead: self.ahead }
     }
 
     /// Gives the buffer back, if it is large and all that is in it was walked.
     pub fn rest(&mut self) {
         if self.start == self.filled && self.buffer.len() > FIRST + PAGE {
-            self.buffer = Vec::new();
+            (self.buffer, self.plain) = (Vec::new(), Vec::new());
             (self.start, self.filled) = (0, 0);
             self.ahead = FIRST.min(self.read_ahead);
         }
@@ -274,6 +285,16 @@ where
     /// Of reading the file.
     #[inline]
     pub fn step(&mut self) -> io::Result<Step<'_>> {
+        self.step_as::<true>()
+    }
+
+    /// The same, but a compressed record stays compressed.
+    pub(crate) fn step_stored(&mut self) -> io::Result<Step<'_>> {
+        self.step_as::<false>()
+    }
+
+    #[inline]
+    fn step_as<const DECODES: bool>(&mut self) -> io::Result<Step<'_>> {
         let (key, position) = (self.key, self.position);
         let parsed = match self.header()? {
             Ok(parsed) => parsed,
@@ -289,11 +310,26 @@ where
             return Ok(Step::Stop(error));
         }
         let (offset, header) = (self.next, parsed.header);
+        let (headers, rest) = body.split_at(usize::from(header.headers_len));
+        let mut parts = (headers, &rest[..header.payload_len as usize]);
+        if header.flags != PLAIN && (DECODES || !planted::is(Fault::DictionaryNotChecked)) {
+            let read_at = |at, into: &mut [u8]| self.file.read_at(at, into);
+            let checked = dictionary::check(&read_at, key, header.flags, &mut self.dictionary)?;
+            let decoded = match checked {
+                Ok(()) if DECODES => {
+                    compressed::decode(&header, parts, self.dictionary.as_deref(), &mut self.plain)
+                }
+                checked => checked.map(|()| parts),
+            };
+            match decoded {
+                Ok(decoded) => parts = decoded,
+                Err(error) => return Ok(Step::Stop(error)),
+            }
+        }
         self.position += len;
         self.start += whole;
         self.next = offset.plus(1);
-        let (headers, rest) = body.split_at(usize::from(header.headers_len));
-        let payload = &rest[..header.payload_len as usize];
+        let (headers, payload) = parts;
         Ok(Step::Record(Found { position, offset, header, headers, payload }))
     }
 

@@ -77,6 +77,8 @@ fn files_that_logs_have_in_reserve_are_among_those_that_may_stay_open() {
     const OPEN_FILES: usize = 16;
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     (options.segment_size, options.open_files) = (64 << 10, OPEN_FILES);
     let node = Node::builder(dir.path()).options(options).without_threads().open().unwrap();
     let open =

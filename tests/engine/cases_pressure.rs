@@ -33,6 +33,8 @@ impl Machine {
         let fs = SimFileSystem::new(11);
         fs.prepare_dir(DATA).unwrap();
         let mut options = NodeOptions::default();
+        // Its records are alike, and must take their full length.
+        options.compress = false;
         let disk = &mut options.limits.disk;
         for (line, floor) in [(&mut disk.soft, 20), (&mut disk.hard, 12), (&mut disk.reserve, 3)] {
             line.floor = Size(floor * MIB);

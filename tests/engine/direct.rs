@@ -16,6 +16,8 @@ fn machine() -> SimFileSystem {
 
 fn options() -> NodeOptions {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.recent_max = 0;
     // Nothing is made beside the files that logs ask for.

@@ -80,6 +80,8 @@ fn join_all<T>(futures: Vec<Pin<Box<dyn Future<Output = T> + '_>>>) -> Vec<T> {
 
 fn node(dir: &Path) -> Node {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.committers = 3;
     Node::open(dir, options).unwrap()

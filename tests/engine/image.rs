@@ -101,6 +101,7 @@ impl Image {
             generation: self.header.generation,
             unsynced: u32::try_from(position - self.durable).unwrap(),
             relative: u32::try_from(self.next - self.base).unwrap(),
+            flags: 0,
             millis: MILLIS + (self.next - self.base),
         };
         let mut bytes = vec![0; usize::try_from(header.record_len()).unwrap()];

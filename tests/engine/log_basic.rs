@@ -7,6 +7,8 @@ use std::time::Duration;
 
 fn small_node(dir: &Path) -> Node {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     Node::open(dir, options).unwrap()
 }

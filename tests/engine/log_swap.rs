@@ -21,6 +21,8 @@ impl Machine {
 
     fn start(&self) -> Node {
         let mut options = NodeOptions::default();
+        // Its records are alike, and must take their full length.
+        options.compress = false;
         options.segment_size = 1 << 20;
         options.limits.pool.kept_back = Size(0);
         Node::builder("/data")

@@ -29,6 +29,8 @@ impl Machine {
         fs.prepare_dir("/data").unwrap();
         fs.prepare_dir("/other").unwrap();
         let mut options = NodeOptions::default();
+        // Its records are alike, and must take their full length.
+        options.compress = false;
         options.segment_size = 1 << 20;
         (options.limits.pool.budget, options.limits.pool.prepared) = (Fraction::percent(2), 0);
         options.limits.pool.kept_back = Size(0);

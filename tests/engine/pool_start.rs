@@ -10,6 +10,8 @@ const LOGS: usize = 200;
 
 fn start(fs: &SimFileSystem, clock: &Arc<ManualClock>) -> Node {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.limits.pool.kept_back = Size(1 << 20);
     Node::builder("/data")

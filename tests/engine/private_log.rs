@@ -6,7 +6,8 @@ use plimsoll::{NewRecord, NodeOptions, Offset, PrivateLog, WriteClass};
 
 fn options() -> NodeOptions {
     let mut options = NodeOptions::private();
-    options.segment_size = 256 << 10;
+    // Its records are alike, and must take their full length.
+    (options.segment_size, options.compress) = (256 << 10, false);
     options
 }
 

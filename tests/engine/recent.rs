@@ -10,6 +10,8 @@ fn node(recent_max: usize) -> (SimFileSystem, Node) {
     let fs = SimFileSystem::new(1);
     fs.prepare_dir("/data").unwrap();
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.recent_max = recent_max;
     let node = Node::builder("/data").options(options).file_system(Arc::new(fs.clone()));
@@ -179,6 +181,8 @@ fn node_with_clock() -> (Arc<ManualClock>, Node) {
     fs.prepare_dir("/data").unwrap();
     let clock = Arc::new(ManualClock::new(1_700_000_000_000));
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.idle_checkpoint = Duration::from_secs(3600);
     let node = Node::builder("/data").options(options).file_system(Arc::new(fs));
     let node = node.clock(Arc::clone(&clock) as Arc<_>).without_threads().open().unwrap();

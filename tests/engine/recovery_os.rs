@@ -101,6 +101,7 @@ impl Node {
                 generation: Generation::FIRST,
                 unsynced: 0,
                 relative: relative as u32,
+                flags: 0,
                 millis: 1000 + relative,
             };
             let mut bytes = vec![0; record::record_len(0, payload.len()) as usize];

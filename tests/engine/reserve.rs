@@ -34,6 +34,8 @@ impl Machine {
     /// A node without threads, whose only spares are its reserve.
     fn builder(&self) -> NodeBuilder {
         let mut options = NodeOptions::default();
+        // Its records are alike, and must take their full length.
+        options.compress = false;
         options.segment_size = MAIN;
         let pool = &mut options.limits.pool;
         (pool.kept_back, pool.budget, pool.prepared) = (Size(MINIMUM), Fraction::percent(0), 0);

@@ -14,6 +14,8 @@ fn writes(has_unwritten_extents: bool, loads: &[(u64, u64)]) -> Vec<Op> {
     fs.set_unwritten_extents(has_unwritten_extents);
     fs.record(true);
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.limits.pool.kept_back = Size(0);
     let node = Node::builder("/data")
         .options(options)

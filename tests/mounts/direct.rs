@@ -15,6 +15,8 @@ fn or_skip(name: &str, mount: Result<Mount, String>) -> Option<Mount> {
 
 fn open(dir: &Path, direct_writes: bool) -> (Node, Log) {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.direct_writes = direct_writes;
     // Readers are to read the files.

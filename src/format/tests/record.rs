@@ -22,6 +22,7 @@ fn header(headers: &[u8], payload: &[u8]) -> RecordHeader {
         generation: generation(3),
         unsynced: 4_096,
         relative: 17,
+        flags: 0,
         millis: 1_767_225_600_000,
     }
 }
@@ -142,8 +143,8 @@ fn i4_each_flipped_bit_makes_the_record_invalid() {
 fn each_illegal_value_under_a_checksum_that_fits_is_named() {
     let window = u32::try_from(WINDOW).unwrap();
     let cases: &[(usize, &[u8], RecordError)] = &[
-        (24, &[1, 0], RecordError::Flags(1)),
-        (24, &[0, 0x80], RecordError::Flags(0x8000)),
+        (24, &[2, 0], RecordError::Flags(2)),
+        (24, &[0xff, 0x7f], RecordError::Flags(0x7fff)),
         (8, &[1], RecordError::Length { len: 40, left: 32 }),
         (14, &[1], RecordError::Length { len: 40, left: 32 }),
         (16, &4_097u32.to_le_bytes(), RecordError::Unsynced(4_097)),

@@ -76,6 +76,7 @@ fn full_of(alike: Alike, len: usize, from: u64, stop: u64, next: u32) -> Vec<u8>
             generation,
             unsynced: (position - stop).min(WINDOW) as u32,
             relative: next + 1 + (bytes.len() / HEADER_LEN) as u32,
+            flags: 0,
             millis: 1,
         };
         let key =
@@ -172,6 +173,7 @@ fn i12_look_alikes_behind_a_lost_header_cost_a_fixed_sum_of_bodies() {
                 generation,
                 unsynced: 0,
                 relative: ((at - RECORDS_POSITION) / HEADER_LEN as u64) as u32,
+                flags: 0,
                 millis: 1,
             };
             bytes.extend_from_slice(&forged(key, at, &header));
@@ -185,6 +187,7 @@ fn i12_look_alikes_behind_a_lost_header_cost_a_fixed_sum_of_bodies() {
                 generation,
                 unsynced: 0,
                 relative: (last / HEADER_LEN) as u32,
+                flags: 0,
                 millis: 1,
             };
             let position = RECORDS_POSITION + last as u64;

@@ -149,6 +149,7 @@ fn a_payload_that_holds_records() {
         generation: generation(3),
         unsynced: 0,
         relative: 3,
+        flags: 0,
         millis: 9,
     };
     let mut inner = vec![0; 40];

@@ -328,6 +328,7 @@ impl Writer {
             generation,
             unsynced: (self.position - self.durable) as u32,
             relative: (self.next - self.begin.base) as u32,
+            flags: 0,
             millis,
         };
         let at = self.staged.len();

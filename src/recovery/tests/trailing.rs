@@ -195,6 +195,7 @@ fn forge(fs: &SimFileSystem, base: u64, position: u64, relative: u32) {
         generation,
         unsynced: 0,
         relative,
+        flags: 0,
         millis: 1,
     };
     let mut bytes = vec![0; header.record_len() as usize];

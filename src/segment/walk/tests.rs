@@ -59,6 +59,7 @@ fn file(lens: impl IntoIterator<Item = usize>) -> Watched {
             generation: Generation::FIRST,
             unsynced: 0,
             relative: relative as u32,
+            flags: 0,
             millis: 0,
         };
         let at = bytes.len();

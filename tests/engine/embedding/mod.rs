@@ -25,6 +25,7 @@ macro_rules! forward {
     )+};
 }
 
+mod compression;
 mod cuts;
 mod damage;
 mod handles;
@@ -52,7 +53,8 @@ const DAY: u64 = 86_400_000;
 
 fn options() -> NodeOptions {
     let mut options = NodeOptions::default();
-    options.segment_size = 1 << 20;
+    // These tests place records by their lengths. The module `compression` switches it on.
+    (options.segment_size, options.compress) = (1 << 20, false);
     (options.limits.pool.kept_back, options.limits.pool.prepared) = (Size(0), 0);
     options
 }

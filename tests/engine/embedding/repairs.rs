@@ -38,7 +38,7 @@ fn position(records: &[Record]) -> u64 {
 }
 
 /// Reads the whole log, and repairs what is in the way.
-fn read(
+pub(super) fn read(
     node: &Node,
     replace: impl Fn(DamagedRecord) -> Replacement,
 ) -> Result<Vec<Record>, RecordRepairError> {
@@ -59,7 +59,7 @@ fn read(
     panic!("the repairs do not end");
 }
 
-fn copies(replica: &[Record]) -> impl Fn(DamagedRecord) -> Replacement {
+pub(super) fn copies(replica: &[Record]) -> impl Fn(DamagedRecord) -> Replacement {
     |damaged| Replacement::Copy(replica[damaged.record.offset.0 as usize].clone())
 }
 
@@ -68,7 +68,7 @@ fn substitute(DamagedRecord { mut record, .. }: DamagedRecord) -> Replacement {
     Replacement::Substitute(record)
 }
 
-fn check_goes_on(fs: &SimFileSystem, node: &Node, expected: &[Record], case: &str) {
+pub(super) fn check_goes_on(fs: &SimFileSystem, node: &Node, expected: &[Record], case: &str) {
     assert_eq!(put(&open(node, "a"), 1, b"next"), Offset(expected.len() as u64), "{case}");
     fs.power_cut(&mut NothingPersisted);
     let report = inspect::verify(Arc::new(fs.process()), "/data".as_ref(), &|| (), &mut |_| ());

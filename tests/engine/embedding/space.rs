@@ -19,7 +19,9 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(options: NodeOptions) -> Self {
+    pub(super) fn new(mut options: NodeOptions) -> Self {
+        // Its records are alike, and must take their full length.
+        options.compress = false;
         let (fs, clock) = (SimFileSystem::new(1), Arc::new(ManualClock::new(DAY)));
         fs.set_capacity(Some(64 * MIB));
         let node = on(&fs).options(options).clock(clock.clone()).without_threads().open().unwrap();

@@ -10,7 +10,9 @@ use testkit::mounts::{Mount, run};
 /// Acknowledgements go into the log's last file, and into several reserved ones. Gives how many spares the start has replaced.
 fn acknowledge(dir: &Path, count: usize, before: impl FnOnce()) -> u64 {
     let node = Node::builder(dir).without_threads().open().unwrap();
-    let log = node.open_log(&"acks".parse().unwrap(), LogOptions::default()).unwrap();
+    let mut plain = LogOptions::default();
+    plain.compress = false;
+    let log = node.open_log(&"acks".parse().unwrap(), plain).unwrap();
     while node.step() {}
     let replaced = node.stats().pools[0].deleted_unfit;
     node.release_spares();

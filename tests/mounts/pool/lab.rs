@@ -67,6 +67,8 @@ pub(crate) struct Lab {
 /// Small files, no threads more than the tests need, and no idle log that gets another file in the midst of one.
 pub(crate) fn options() -> NodeOptions {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.segment_size = 1 << 20;
     options.committers = 2;
     options.idle_checkpoint = Duration::from_secs(3600);

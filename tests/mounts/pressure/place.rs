@@ -111,6 +111,8 @@ pub(crate) fn available(dir: &Path) -> u64 {
 /// The defaults, with fewer threads, and no idle log that gets another file in the midst of a test.
 pub(crate) fn options() -> NodeOptions {
     let mut options = NodeOptions::default();
+    // Its records are alike, and must take their full length.
+    options.compress = false;
     options.committers = 2;
     options.idle_checkpoint = Duration::from_secs(3600);
     options

@@ -82,6 +82,8 @@ pub(crate) fn run(dir: &Path, as_json: bool) -> Result<Told, Failure> {
     let mut options = NodeOptions::default();
     // The default share of so small a disk has no room for a main file.
     options.limits.pool.budget = Fraction::millionths(100_000);
+    // Its records are all alike, and would never fill the disk.
+    options.compress = false;
     let node = Node::builder(dir).options(options).file_system(small.clone()).open()?;
     let open = |name: &str| -> Result<Log, Failure> {
         Ok(node.open_log(&LogName::new(name)?, LogOptions::default())?)

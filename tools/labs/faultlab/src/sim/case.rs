@@ -5,6 +5,7 @@
 
 use super::caught::{caught, first_line, kind_of};
 use super::commits::CommitPath;
+use super::compression::Content;
 use super::crash::Crash;
 use super::explore::{self, End, Ends, Failure};
 use super::lives::{self, Met, Run};
@@ -135,6 +136,9 @@ impl fmt::Display for Case {
                 if run.journal {
                     writeln!(out, "journal")?;
                 }
+                if run.content != Content::Plain {
+                    writeln!(out, "content {:?}", run.content)?;
+                }
                 if let Some(lives) = run.lives {
                     writeln!(out, "only {lives}")?;
                 }
@@ -191,7 +195,11 @@ impl FromStr for Case {
                         what = Some(What::Check(rest.to_owned()));
                     }
                     ("lives", None) => {
-                        what = Some(What::Lives(Run { journal: false, ..Run::of(number(rest)?) }))
+                        what = Some(What::Lives(Run {
+                            journal: false,
+                            content: Content::Plain,
+                            ..Run::of(number(rest)?)
+                        }))
                     }
                     ("end", Some(What::Plan(_, ends))) if ends.len() < 2 => ends.push(end(rest)?),
                     (_, Some(What::Lives(run))) => part(run, word, rest)?,
@@ -221,6 +229,10 @@ fn end(text: &str) -> Result<End, String> {
 fn part(run: &mut Run, word: &str, rest: &str) -> Result<(), String> {
     match (word, rest.split_once(['.', ' '])) {
         ("journal", None) => run.journal = true,
+        ("content", None) => {
+            let found = Content::ALL.into_iter().find(|content| format!("{content:?}") == rest);
+            run.content = found.ok_or_else(|| format!("no content {rest:?}"))?;
+        }
         ("only", None) => run.lives = Some(number(rest)?),
         ("without", None) => run.without_lives.extend([number(rest)?]),
         ("without", Some((life, action))) => {

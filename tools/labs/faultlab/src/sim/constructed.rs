@@ -37,6 +37,7 @@ fn encode(
         generation,
         unsynced: 0,
         relative,
+        flags: 0,
         millis: 1,
     };
     let len = usize::try_from(header.record_len()).unwrap();

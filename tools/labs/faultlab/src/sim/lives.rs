@@ -6,6 +6,7 @@
 use super::acts::{self, Habits};
 use super::aloud::say;
 use super::commits::CommitPath;
+use super::compression::Content;
 use super::crash::{Crash, Point};
 use super::faults::goes_on;
 use super::journal;
@@ -40,6 +41,8 @@ pub struct Run {
     pub path: CommitPath,
     /// Whether it uses the journal; by the seed, unless a case says it.
     pub journal: bool,
+    /// The same of what fills its records.
+    pub content: Content,
     /// Only so many lives, none where the seed says it.
     pub lives: Option<u64>,
     /// Lives left out, with the crashes that end them.
@@ -55,7 +58,10 @@ pub struct Run {
 impl Run {
     pub fn of(seed: u64) -> Self {
         let journal = Random::of(&[seed, JOURNAL]).below(2) == 0;
-        Self { seed, path: CommitPath::of_seed(seed), journal, ..Self::default() }
+        let mut random = Random::of(&[seed, CONTENT]);
+        let content =
+            if random.below(3) == 0 { Content::Plain } else { random.one_of(&Content::ALL) };
+        Self { seed, path: CommitPath::of_seed(seed), journal, content, ..Self::default() }
     }
 }
 
@@ -85,6 +91,9 @@ const EXTENTS: u64 = 0x65_78_74;
 /// Marks what is drawn for [`journal`].
 const JOURNAL: u64 = 0x6a_6f_75;
 
+/// Marks what is drawn for [`Content`].
+const CONTENT: u64 = 0x6c_7a_34;
+
 /// What a run is made of, beside its lives.
 fn begin(run: &Run) -> (World, Habits, u64) {
     let seed = run.seed;
@@ -109,6 +118,10 @@ fn begin(run: &Run) -> (World, Habits, u64) {
         }
     };
     run.path.set(&world.fs);
+    world.oracle.content = run.content;
+    if run.content != Content::Plain && Random::of(&[seed, CONTENT, 2]).below(4) != 0 {
+        world = world.with_layout_2();
+    }
     world.fs.set_profile(Profile {
         sectors: random.one_of(&[
             Sectors::Torn512,

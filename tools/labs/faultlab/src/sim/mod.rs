@@ -7,6 +7,7 @@ pub mod case;
 pub mod caught;
 pub mod checks;
 pub mod commits;
+pub mod compression;
 pub mod constructed;
 pub mod crash;
 pub mod cuts;
@@ -37,9 +38,17 @@ use explore::Plan;
 
 /// Every plan.
 pub fn all() -> impl Iterator<Item = &'static Plan> {
-    [scripts::PLANS, pool::PLANS, cuts::PLANS, space::PLANS, fill::PLANS, journal::PLANS]
-        .into_iter()
-        .flatten()
+    [
+        scripts::PLANS,
+        pool::PLANS,
+        cuts::PLANS,
+        space::PLANS,
+        fill::PLANS,
+        journal::PLANS,
+        compression::PLANS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The plan of this name, if there is one.
@@ -178,4 +187,12 @@ plans! {
     journal_skip_cut
     journal_skip_files_stay
     journal_on_a_full_disk
+    compress_in_the_first_commit
+    compress_in_a_later_commit
+    compress_through_a_roll
+    compress_after_an_upgrade
+    compress_the_journal
+    compress_recovery
+    compress_recovery_after_a_failed_sync
+    compress_heal_at_open
 }

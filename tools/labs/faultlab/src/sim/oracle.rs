@@ -106,6 +106,7 @@ pub struct Model {
 /// See the top of the file.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Oracle {
+    pub content: super::compression::Content,
     written: Vec<Written>,
     logs: BTreeMap<String, Model>,
     incarnations: u32,
@@ -117,8 +118,6 @@ pub struct Oracle {
     /// If a record of the first batch is there, all records of the second are.
     needs: Vec<(usize, usize)>,
 }
-
-const FILLER: u8 = b'.';
 
 impl Oracle {
     /// To tell states apart.
@@ -189,7 +188,7 @@ impl Oracle {
             let mut payload = format!("{number:06}:{log}:{life}:").into_bytes();
             let payload_len = len.saturating_sub(32 + headers.len());
             assert!(payload_len >= payload.len(), "record of {len} bytes holds no number");
-            payload.resize(payload_len, FILLER);
+            self.content.fill(&mut payload, payload_len, number as u64);
             let log = log.to_owned();
             self.written.push(Written::new(Record { log, incarnation, batch, headers, payload }));
         }

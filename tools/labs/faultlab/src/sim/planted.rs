@@ -268,6 +268,14 @@ planted! {
     planted_skipped_files_stay_is_caught: SkippedFilesStay, By::Plan("journal_skip_files_stay");
     planted_first_file_named_before_header_is_caught: FirstFileNamedBeforeHeader,
         By::Plan("journal_skip_written_out");
+    planted_dictionary_not_written_is_caught: DictionaryNotWritten,
+        By::Plan("compress_in_a_later_commit");
+    planted_dictionary_not_checked_is_caught: DictionaryNotChecked,
+        By::Plan("compress_in_the_first_commit");
+    planted_dictionary_not_written_again_is_caught: DictionaryNotWrittenAgain,
+        By::Plan("compress_recovery_after_a_failed_sync");
+    planted_dictionary_not_carried_is_caught: DictionaryNotCarried,
+        By::Plan("compress_heal_at_open");
     planted_head_not_moved_is_caught: HeadNotMoved,
         By::Check("a broken log stops no other", crate::sim::journal::a_broken_log_stops_no_other);
     planted_zeros_over_last_block_is_caught: ZerosOverLastBlock, By::Plan("fill_behind_records");

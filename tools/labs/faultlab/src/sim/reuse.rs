@@ -60,6 +60,7 @@ fn plant(world: &World, path: &Path, log: LogId, generation: Generation, base: O
             generation,
             unsynced: 0,
             relative,
+            flags: 0,
             millis: 1,
         };
         let mut bytes = vec![0; 512];

@@ -110,7 +110,7 @@ fn ghost_in_the_next_block() -> World {
 }
 
 /// A life that ends at its last sync, so that what it appended last is cut off.
-fn cut_off(from: &World, life: fn(&mut World), crash: &Crash) -> World {
+pub(super) fn cut_off(from: &World, life: fn(&mut World), crash: &Crash) -> World {
     let mut trial = from.fork();
     trial.fs.record(true);
     life(&mut trial);

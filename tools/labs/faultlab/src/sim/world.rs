@@ -2,6 +2,7 @@
 
 use super::aloud::{is_aloud, say, words};
 use super::commits::CommitPath;
+use super::compression::Content;
 use super::crash::Point;
 use super::oracle::Oracle;
 use plimsoll::clock::ManualClock;
@@ -221,6 +222,7 @@ impl World {
         self.oracle.begin_life();
         (self.heals, self.reopened) = (false, false);
         self.options.always_journal = self.shares;
+        self.options.compress = self.oracle.content != Content::Plain;
         let builder = Node::builder(DATA)
             .options(self.options.clone())
             .file_system(Arc::new(self.fs.process()))

@@ -146,12 +146,16 @@ fn record_lines(report: &SegmentReport, out: &mut Vec<Line>) {
         (Some(first), Some(last)) => format!(", offsets {first} to {last}"),
         _ => String::new(),
     };
+    let compressed = match records.plain_bytes > records.bytes {
+        true => format!(", compressed from {}", size(records.plain_bytes)),
+        false => String::new(),
+    };
     let spare = report.header.is_ok_and(|header| header.in_use.is_none());
     if !spare && report.key != KeySource::None {
         out.push((
             "records",
             format!(
-                "{}{range}; {} of payload, {} of headers, {} in the file",
+                "{}{range}; {} of payload, {} of headers, {} in the file{compressed}",
                 thousands(records.count),
                 size(records.payload_bytes),
                 size(records.headers_bytes),
@@ -292,6 +296,7 @@ pub(crate) fn json(report: &SegmentReport) -> Value {
         "records": {
             "count": records.count, "first": offset(records.first), "last": offset(records.last),
             "next": offset(records.next), "bytes": records.bytes,
+            "plain_bytes": records.plain_bytes,
             "payload_bytes": records.payload_bytes, "headers_bytes": records.headers_bytes,
             "end_position": records.end_position, "first_time": records.first_millis.map(time),
             "last_time": records.last_millis.map(time), "cut_off": records.cut_off,

@@ -64,6 +64,7 @@ mod tests {
             generation: Generation::FIRST,
             unsynced: 0,
             relative: 7,
+            flags: 0,
             millis: 1_764_495_420_123,
         };
         let record = Found { position: 8192, offset: Offset(7), header, headers, payload };

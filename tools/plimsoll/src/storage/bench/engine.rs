@@ -116,7 +116,8 @@ fn commits_by(stats: &NodeStats) -> &'static str {
 /// that again.
 fn options(segment_size: u64) -> NodeOptions {
     let mut options = NodeOptions::default();
-    options.segment_size = segment_size;
+    // It measures the disk, so every byte must get there.
+    (options.segment_size, options.compress) = (segment_size, false);
     let line = |millionths| Threshold { share: Fraction::millionths(millionths), floor: Size(0) };
     let disk = &mut options.limits.disk;
     (disk.soft, disk.hard, disk.reserve) = (line(30), line(20), line(10));
