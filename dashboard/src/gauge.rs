@@ -82,6 +82,9 @@ pub(crate) fn usage(data: &DataResponse) -> Markup {
                     li class=(name) { b { (bytes(size)) " " (name) } ": " (meaning) }
                 }
             }
+            @if usage.live_plain_bytes > usage.live_bytes {
+                p.quiet { "The live records are compressed from about " (bytes(usage.live_plain_bytes)) "." }
+            }
         }
     }
 }

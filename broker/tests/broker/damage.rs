@@ -161,6 +161,27 @@ async fn in_an_ordered_queue_its_key_waits_or_all_do_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_message_with_a_flipped_bit_keeps_its_ordering_key() {
+    let scene = Scene::with(json!({ "ordering_key": [{ "header": "customer" }] }), |options| {
+        Journal::Never.set(&mut options.node);
+        options.node.compress = true;
+    })
+    .await;
+    let padded = |text| NewMessage { payload: format!("{text:1500}").into(), ..of(text) };
+    scene.publish_all(["a1", "b1", "a222", "b2", "a3"].map(padded).to_vec()).await;
+    scene.broker.stop().await;
+    let file = PathBuf::from(format!("/data/logs/broker/queue/{:016x}/4/{:020}.seg", 1, 0));
+    let (at, len, _) = records(&scene.fs, &file)[2];
+    assert!(len < 100);
+    for at in (at + 32..at + 32 + len).step_by(9) {
+        let scene = after(&scene, |fs| Harm::Bit.strike(fs, &file, at)).await.unwrap();
+        let got = work(&scene).await;
+        assert_eq!(Vec::from_iter(got.split_whitespace()), ["a1", "b1", "b2"], "byte {at}");
+        assert_eq!(damaged(&scene).await, [3]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_repairs_a_queue_that_nobody_reads_also_on_a_full_disk() {
     let scene = Scene::with(json!({}), |options| {
         Journal::Never.set(&mut options.node);
@@ -247,9 +268,13 @@ async fn a_bit_in_a_last_commit_that_is_known_to_be_durable_costs_one_message() 
 }
 
 /// A broker that uses every kind of log, and the unfinished messages of its queues.
-async fn with_everything(journal: Journal) -> (Scene, Vec<(&'static str, u64, NewMessage)>) {
+async fn with_everything(
+    journal: Journal,
+    compress: bool,
+) -> (Scene, Vec<(&'static str, u64, NewMessage)>) {
     let scene = Scene::with(json!({ "result_retention_ms": DAY.as_millis() as u64 }), |options| {
         journal.set(&mut options.node);
+        options.node.compress = compress;
         (options.shards_used, options.snapshot_bytes, options.payload_max) = (1, 2 << 10, 4 << 20);
     })
     .await;
@@ -258,9 +283,10 @@ async fn with_everything(journal: Journal) -> (Scene, Vec<(&'static str, u64, Ne
     served.declare("deleted").await;
     served.ask_as("", "DELETE /queue/deleted", "").await.is(200, "");
     served.leave_broker();
-    let with_key = |id: u64| NewMessage {
-        key: Some(id.to_string()),
-        ..common::message(&format!("{id:<8000}"))
+    let with_key = |id: u64| {
+        let mut random = fastrand::Rng::with_seed(id);
+        let letters = String::from_iter((0..6_000).map(|_| random.alphabetic()));
+        NewMessage { key: Some(id.to_string()), ..common::message(&format!("{id:<2000}{letters}")) }
     };
     scene.publish_all((1..=20).map(with_key).collect()).await;
     let got = scene.take(20).await;
@@ -324,7 +350,7 @@ fn places(fs: &SimFileSystem, file: &Path) -> Vec<(usize, Harm)> {
         .into_iter()
         .flat_map(|(at, len, _)| [at + at / 8 % 31, at + 32 + at / 8 % (len - 1)]);
     let places = bytes.flat_map(|at| [(at, Harm::Bit), (at, Harm::Bytes)]);
-    places.chain([(41, Harm::Bit), (4_096 + 17, Harm::Bit)]).collect()
+    places.chain([41, 2_100, 4_096 + 17, 6_200].map(|at| (at, Harm::Bit))).collect()
 }
 
 async fn check(scene: &Scene, held: &[(&str, u64, NewMessage)], harm: Harm, case: &str) {
@@ -359,7 +385,16 @@ async fn check(scene: &Scene, held: &[(&str, u64, NewMessage)], harm: Harm, case
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_to_any_record_of_any_file_costs_one_message_at_most() {
-    let (scene, held) = with_everything(Journal::Never).await;
+    damage_each_record(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_to_any_compressed_record_costs_one_message_at_most() {
+    damage_each_record(true).await;
+}
+
+async fn damage_each_record(compress: bool) {
+    let (scene, held) = with_everything(Journal::Never, compress).await;
     scene.broker.stop().await;
     let files = scene.fs.files();
     for log in ["copies/catalogue", "marks", "parts", "results", "audit", "ends"] {
@@ -380,7 +415,7 @@ async fn damage_to_any_record_of_any_file_costs_one_message_at_most() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bit_in_the_journal_costs_one_message_at_most_after_a_crash() {
-    let (mut scene, held) = with_everything(Journal::Always).await;
+    let (mut scene, held) = with_everything(Journal::Always, true).await;
     // The journal notes its end meanwhile.
     for _ in 0..10 {
         scene.clock.advance(Duration::from_millis(300));
@@ -410,7 +445,7 @@ async fn a_bit_in_the_journal_costs_one_message_at_most_after_a_crash() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_stays_out_if_the_catalogue_has_no_copy() {
-    let (scene, _) = with_everything(Journal::Never).await;
+    let (scene, _) = with_everything(Journal::Never, false).await;
     scene.broker.stop().await;
     let damage = |fs: &SimFileSystem| {
         for log in ["catalogue", "copies/catalogue"] {
@@ -425,7 +460,7 @@ async fn a_revoked_token_stays_out_if_the_catalogue_has_no_copy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_has_a_copy_and_without_both_no_message_is_lost() {
-    let (scene, held) = with_everything(Journal::Never).await;
+    let (scene, held) = with_everything(Journal::Never, false).await;
     let busy = scene.beside("busy", json!({})).await;
     let of_events = || {
         Vec::from_iter(

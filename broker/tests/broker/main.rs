@@ -11,6 +11,7 @@ mod audit;
 mod back;
 mod backup;
 mod balance;
+mod compression;
 mod damage;
 mod dead;
 mod failing;

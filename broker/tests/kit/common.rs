@@ -56,10 +56,10 @@ pub fn disk(seed: u64) -> SimFileSystem {
     fs
 }
 
-/// A broker on it, with small files.
+/// A broker on it, with small files. It does not compress, so a test can fill files with one letter, and find a text in them.
 pub fn on_disk(fs: &SimFileSystem) -> BrokerOptions {
     let mut options = defaults(vec!["/data".into()]);
-    options.node.segment_size = 64 << 10;
+    (options.node.segment_size, options.node.compress) = (64 << 10, false);
     options.fs = Some(Arc::new(fs.clone()));
     options
 }

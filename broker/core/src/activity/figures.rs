@@ -20,6 +20,7 @@ pub(crate) struct Surveyed {
     /// Since when the oldest ready message could have been delivered, Unix milliseconds.
     pub(crate) ready_since_ms: Option<u64>,
     pub(crate) consumers: u64,
+    pub(crate) bytes: u64,
     pub(crate) bytes_on_disk: u64,
     pub(crate) data_dir: u16,
     /// A consumer has put the whole queue on hold.
@@ -45,6 +46,9 @@ pub struct Figures {
     pub oldest_ready_ms: Option<u64>,
     /// How many wait, hold messages, or have asked lately.
     pub consumers: u64,
+    /// Bytes of its messages, as they were published. A node of an earlier version tells none.
+    #[serde(default)]
+    pub(crate) bytes: u64,
     /// Bytes of its files.
     pub bytes_on_disk: u64,
     /// The data directory that has them.
@@ -81,6 +85,11 @@ fn oldest_ready_ms(summary: &QueueSummary, surveyed: &Surveyed, wall_ms: u64) ->
 }
 
 impl Figures {
+    /// Shows the size of its messages in place of that of its files.
+    pub(crate) const fn conceal_stored_size(&mut self) {
+        self.bytes_on_disk = self.bytes;
+    }
+
     /// `now` is the second of the trail's clock, its step, and Unix milliseconds.
     pub(crate) fn new(
         summary: QueueSummary,
@@ -104,6 +113,7 @@ impl Figures {
             concerned_since_ms: surveyed.concerned_since_ms,
             oldest_ready_ms,
             consumers: surveyed.consumers,
+            bytes: surveyed.bytes,
             bytes_on_disk: surveyed.bytes_on_disk,
             data_dir: surveyed.data_dir,
             is_held: surveyed.is_held,

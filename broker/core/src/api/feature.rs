@@ -15,6 +15,8 @@ pub enum Feature {
     FirstIds,
     /// Priorities above 10.
     HighPriorities,
+    /// Compressed records, after which a node cannot go back to an earlier version.
+    Compression,
 }
 
 impl Feature {
@@ -22,7 +24,11 @@ impl Feature {
     const fn format(self) -> u32 {
         match self {
             Self::Queues => 3,
-            Self::Balances | Self::DeletingIfEmpty | Self::FirstIds | Self::HighPriorities => 4,
+            Self::Balances
+            | Self::DeletingIfEmpty
+            | Self::FirstIds
+            | Self::HighPriorities
+            | Self::Compression => 4,
         }
     }
 

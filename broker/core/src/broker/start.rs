@@ -416,7 +416,11 @@ pub(super) async fn start(
     let fs = options.fs.clone().unwrap_or_else(|| Arc::new(plimsoll::fs::OsFileSystem));
     // In a cluster, the queues of a shard share its Raft log.
     options.node.journal &= cluster.is_none();
+    // A node of a cluster waits for `Feature::Compression`.
+    let compress = options.node.compress;
+    options.node.compress &= cluster.is_none();
     let nodes = open_nodes(&options, &fs).await?;
+    options.node.compress = compress;
     step!("start_catalogue");
     let of_logs = Arc::clone(&fs);
     let opened = spawn_blocking(move || open_catalogue(nodes, &of_logs));

@@ -50,16 +50,23 @@ fn shard_of(name: &str) -> Option<u8> {
 /// Counts as waiting what a shard's logs hold beyond its needs. All records of a shard that is not in `needed` stay live.
 #[must_use]
 pub fn deduct_finished(mut usage: DiskUsage, needed: &[(u8, u64)]) -> DiskUsage {
-    let mut held = [0; 1 << u8::BITS];
+    let mut held = [(0, 0); 1 << u8::BITS];
     for (name, bytes) in std::mem::take(&mut usage.logs) {
         if let Some(shard) = shard_of(&name) {
-            held[usize::from(shard)] += bytes;
+            let (stored, plain) = &mut held[usize::from(shard)];
+            (*stored, *plain) =
+                (*stored + bytes, *plain + usage.plain_logs.get(&name).unwrap_or(&bytes));
         }
     }
     for &(shard, bytes) in needed {
         // Two nodes may answer for a shard while its lead moves.
-        let finished = u64::saturating_sub(std::mem::take(&mut held[usize::from(shard)]), bytes);
+        let (stored, plain): (u64, u64) = std::mem::take(&mut held[usize::from(shard)]);
+        // A shard counts plain bytes. Its finished records are taken to compress as well as the others.
+        let finished_plain = plain.saturating_sub(bytes);
+        let finished = (u128::from(stored) * u128::from(finished_plain)).checked_div(plain.into());
+        let finished = u64::try_from(finished.unwrap_or(0)).unwrap_or(stored);
         usage.live -= finished;
+        usage.live_plain = usage.live_plain.saturating_sub(finished_plain);
         usage.waiting += finished;
     }
     usage
@@ -137,5 +144,14 @@ mod tests {
         (usage.live, usage.logs) = (900, logs.map(|name| (name.to_owned(), 100)).into());
         let usage = deduct_finished(usage, &[(1, 150), (1, 0), (2, 500), (200, 0)]);
         assert_eq!((usage.live, usage.waiting), (550, 350));
+    }
+
+    #[test]
+    fn needs_in_plain_bytes_count_as_their_share_of_the_stored_ones() {
+        let (mut usage, name) = (DiskUsage::default(), "broker/side/01".to_owned());
+        (usage.live, usage.live_plain) = (100, 400);
+        (usage.logs, usage.plain_logs) = (vec![(name.clone(), 100)], [(name, 400)].into());
+        let usage = deduct_finished(usage, &[(1, 120)]);
+        assert_eq!((usage.live, usage.live_plain, usage.waiting), (30, 120, 70));
     }
 }

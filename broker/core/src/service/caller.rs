@@ -278,6 +278,9 @@ impl Caller {
     pub(super) fn conceal_figures(&self, mut of: Figures) -> Figures {
         self.conceal_reasons(&of.summary.name, &mut of.explained);
         self.conceal_trouble(&mut of.summary);
+        if !rights::sees_stored_sizes(self.grant()) {
+            of.conceal_stored_size();
+        }
         of
     }
 

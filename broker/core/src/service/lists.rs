@@ -56,7 +56,12 @@ impl Caller {
         self.check_serving(Operation::ShowQueues).await?;
         let (mut all, refusals) = tokio::join!(self.survey_all(), self.refusals());
         let covered = self.grant().prefix.clone();
+        let order_would_tell =
+            matches!(wanted.order, Order::Size) && !super::rights::sees_stored_sizes(self.grant());
         let choose = move || {
+            if order_would_tell {
+                Arc::make_mut(&mut all).iter_mut().for_each(Figures::conceal_stored_size);
+            }
             if !refusals.is_empty() {
                 lately::add_to_all(&refusals, Arc::make_mut(&mut all));
             }

@@ -77,6 +77,9 @@ impl Local<'_> {
         view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
+        if !super::rights::sees_stored_sizes(self.grant) {
+            view.bytes_on_disk = view.bytes;
+        }
         Ok((view, balance))
     }
 

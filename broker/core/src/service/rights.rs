@@ -76,6 +76,11 @@ pub(super) fn check_operation(grant: &Grant, operation: Operation) -> Result<(),
     Ok(())
 }
 
+/// Stored sizes depend on how well a message compresses beside those of others. So only who may see the node's disks sees them.
+pub(super) fn sees_stored_sizes(grant: &Grant) -> bool {
+    check_operation(grant, Operation::ShowNode).is_ok()
+}
+
 /// For the name of a queue or a throttle. The answer is the same whether that exists or not.
 pub(super) fn check_name(grant: &Grant, name: &str) -> Result<(), Error> {
     if grant.covers(name) {

@@ -56,6 +56,9 @@ pub struct UsageResponse {
     pub total_bytes: u64,
     /// Records that are still needed.
     pub live_bytes: u64,
+    /// About their size before compression. It is not one of the parts.
+    #[serde(default)]
+    pub live_plain_bytes: u64,
     /// Records that wait to be freed, such as acknowledged messages in a file that stays.
     pub waiting_bytes: u64,
     /// Space in the logs' files that holds no record.
@@ -76,6 +79,7 @@ impl UsageResponse {
         Self {
             total_bytes: usage.parts().iter().map(|(_, bytes)| bytes).sum(),
             live_bytes: usage.live,
+            live_plain_bytes: usage.live_plain,
             waiting_bytes: usage.waiting,
             unused_bytes: usage.unused,
             spares_bytes: usage.spares,

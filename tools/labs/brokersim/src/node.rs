@@ -30,6 +30,7 @@ pub(crate) struct Settings {
     pub(crate) one_command_line: bool,
     pub(crate) retention: Option<Duration>,
     pub(crate) memory_limit: Option<u64>,
+    pub(crate) compress: bool,
     threads: usize,
     sync_after: Duration,
     snapshot_bytes: u64,
@@ -47,6 +48,7 @@ impl Settings {
             one_command_line: chance.bool(),
             retention: None,
             memory_limit: None,
+            compress: false,
             threads: [1, 1, 2][chance.usize(..3)],
             sync_after: Duration::from_secs([3, 3, 3, 30][chance.usize(..4)]),
             snapshot_bytes: [2 << 10, 64 << 10][chance.usize(..2)],
@@ -191,7 +193,7 @@ impl Node {
             (settings.always_journal, settings.shards_used);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
         options.node.limits.memory.limit = settings.memory_limit.map(plimsoll::limits::Size);
-        options.retention = settings.retention;
+        (options.retention, options.node.compress) = (settings.retention, settings.compress);
         let starting = listener.listen();
         let broker = tokio::select! {
             started = Box::pin(Broker::start_in_cluster(options, cluster)) => started?,

@@ -103,6 +103,8 @@ async fn play(args: &Args, mut chance: Rng) {
         // With other random numbers, so that a run has the same faults without them.
         let side = &mut Rng::with_seed(!args.seed);
         settings.draw_bounds(side);
+        settings.compress = Rng::with_seed(args.seed.rotate_left(29) ^ 0x4c).bool()
+            && !plan.scenes.iter().any(|scene| scene.needs_plain_records(plan.single));
         say!("bounds: {}", bounds::draw(side));
     }
     say!("{} {settings:?}", plan.flags());

@@ -173,15 +173,19 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                 super::status::concerns(member, &view),
                 view,
                 member.silences(),
+                member.meta().format,
             )
         };
         let mut whole_at = Instant::now();
         let mut stalls = stalls::Stalls::default();
         let mut absence = absence::Absence::default();
         let mut logged = std::collections::BTreeSet::new();
-        while let Some((heard, (mut concerns, out_of_sync), view, silences)) =
+        while let Some((heard, (mut concerns, out_of_sync), view, silences, format)) =
             cluster.running.look(look).await
         {
+            if inner.options.node.compress && Feature::Compression.is_in(format) {
+                inner.nodes.iter().for_each(plimsoll::Node::start_compressing);
+            }
             let is_away = absence.update(&silences, inner.time.elapsed());
             inner.registry.awaits_node.store(is_away && !planted!("death_before_undo"), Relaxed);
             for node in out_of_sync.difference(&logged) {

@@ -118,6 +118,7 @@ impl Observer {
             concerned_since_ms: shard.time.wall_ms(),
             ready_since_ms: self.oldest.get(&queue).and_then(|of| of.since_ms),
             consumers: consumers as u64,
+            bytes: state.bytes(),
             bytes_on_disk: runtime.bytes_on_disk(),
             data_dir: runtime.meta.settings.data_dir,
             is_held: state.held_ms(|| shard.time.stamp()) > 0,

@@ -70,12 +70,15 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     text.family("build_info", "gauge", "1, with the version.");
     text.sample("build_info", &version, 1);
-    let (broker, surveyed) = (&service.broker, service.broker.survey().await);
+    let (broker, mut surveyed) = (&service.broker, service.broker.survey().await);
     throttles::write(&mut text, &broker.throttles_for(grant));
     let records = broker.job_records(grant);
     // Many names take milliseconds: not on a thread that carries publishes.
     text.0 += &spawn_blocking(move || jobs::text(&records)).await.unwrap_or_default();
     if !grant.covers_all() {
+        std::sync::Arc::make_mut(&mut surveyed)
+            .iter_mut()
+            .for_each(super::Figures::conceal_stored_size);
         queues::write(&mut text, broker, &surveyed, grant, prefix);
         return text.0;
     }

@@ -176,7 +176,7 @@ pub struct QueueResponse {
     pub depth: Option<u64>,
     /// Bytes of the payloads and headers that it holds. Null while the queue has `trouble`.
     pub bytes: Option<u64>,
-    /// Bytes of its files.
+    /// Bytes of its files, or of its messages if the token may not see the node.
     pub bytes_on_disk: u64,
     /// The lowest id that the next message can get.
     pub next_id: String,

@@ -24,7 +24,7 @@ pub struct FiguresResponse {
     pub oldest_ready_ms: Option<u64>,
     /// Consumers that wait, hold messages, or have asked in the last 30 s.
     pub consumers: u64,
-    /// Bytes of its files.
+    /// Bytes of its files, or of its messages if the token may not see the node.
     pub bytes_on_disk: u64,
     /// The data directory that has them.
     pub data_dir: u16,

@@ -103,6 +103,14 @@ impl Scene {
         }
     }
 
+    /// It looks for a message's text in a file, or fills files with one letter.
+    pub(crate) fn needs_plain_records(self, is_single: bool) -> bool {
+        matches!(
+            self,
+            Self::BitRot | Self::DamagedLeader | Self::FlippedBits | Self::MissingMessage
+        ) || self == Self::FullDisks && !is_single
+    }
+
     pub(crate) fn suits_cluster(self) -> bool {
         !matches!(self, Self::Restarts | Self::Levels | Self::Days | Self::Idle)
     }

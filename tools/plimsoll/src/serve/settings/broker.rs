@@ -125,6 +125,7 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
     let snapshot =
         from.size("broker.snapshot_after", 64 << 10..=1 << 30, Some(broker.snapshot_bytes))?;
     broker.snapshot_bytes = snapshot.unwrap_or(broker.snapshot_bytes);
+    broker.node.compress = from.switch("broker.compress", broker.node.compress)?;
     broker.results_max = from.size("broker.results_max", 1 << 20..=64 << 30, None)?;
     Ok(broker)
 }
@@ -226,7 +227,7 @@ fn listen(
     let is_amqp = |text: &str| matches!(text, "http" | "amqp").then_some(text == "amqp");
     let is_amqp = from.text(&path("protocol"), json!("http"), "\"http\" or \"amqp\"", is_amqp)?;
     let mut listen = Listen::new(address.unwrap_or(default));
-    listen.plain = from.switch(&path("plain"))?;
+    listen.plain = from.switch(&path("plain"), false)?;
     let mut file = |field| from.file(&path(field));
     Ok((
         listen,

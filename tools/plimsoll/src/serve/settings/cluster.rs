@@ -35,7 +35,7 @@ pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, 
     let what = "the host and cluster port of a node, such as \"queue-1:7274\"";
     let address = from.text("cluster.address", Value::Null, what, host_and_port)?;
     let join = from.list("cluster.join", &[], what, host_and_port)?.unwrap_or_default();
-    let bootstrap = from.switch("cluster.bootstrap")?;
+    let bootstrap = from.switch("cluster.bootstrap", false)?;
     let secret_file = from.file("cluster.secret_file")?;
     let second_secret_file = from.file("cluster.second_secret_file")?;
     let is_zone = |text: &&str| text.len() <= 64 && !text.contains(char::is_control);

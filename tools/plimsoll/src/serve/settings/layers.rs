@@ -238,14 +238,14 @@ impl Layers {
         Ok(())
     }
 
-    pub(super) fn switch(&mut self, path: &str) -> Result<bool, Failure> {
+    pub(super) fn switch(&mut self, path: &str, default: bool) -> Result<bool, Failure> {
         let read = |value: &Value| match &*parse::<String>(value).unwrap_or_default().to_lowercase()
         {
             "true" | "yes" | "y" | "on" | "1" => Ok((true, true.into())),
             "false" | "no" | "n" | "off" | "0" => Ok((false, false.into())),
             _ => Err(expected(value, "true or false")),
         };
-        Ok(self.take(path, false.into(), read)?.unwrap_or(false))
+        Ok(self.take(path, default.into(), read)?.unwrap_or(default))
     }
 
     pub(super) fn text<T>(

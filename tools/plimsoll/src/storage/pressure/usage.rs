@@ -67,6 +67,17 @@ impl Directory {
             let share = percent(bytes, usage.total_bytes);
             super::show::row(name, &format!("{:>10}  {share:>6}  {meaning}", size(bytes)))
         });
-        [format!("{title}, {}", size(usage.total_bytes))].into_iter().chain(rows).collect()
+        let plain = (usage.live_plain_bytes > usage.live_bytes).then(|| {
+            let bytes = size(usage.live_plain_bytes);
+            super::show::row(
+                "plain",
+                &format!("{bytes:>10}  {:>6}  the live records before compression", ""),
+            )
+        });
+        [format!("{title}, {}", size(usage.total_bytes))]
+            .into_iter()
+            .chain(rows)
+            .chain(plain)
+            .collect()
     }
 }

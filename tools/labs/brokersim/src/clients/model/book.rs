@@ -75,9 +75,12 @@ impl Entry {
     }
 }
 
-/// It begins with the message's number.
+/// It begins with the message's number. Runs of messages compress well, and others not at all.
 pub(super) fn payload(number: usize, len: usize) -> String {
-    format!("{number:<len$}")
+    let mut random = fastrand::Rng::with_seed(number as u64);
+    let letters = (0..if number / 40 % 3 == 1 { len.saturating_sub(12) } else { 0 })
+        .map(|_| random.alphabetic());
+    format!("{:<len$}", format!("{number} {}", String::from_iter(letters)).trim_end())
 }
 
 #[derive(Debug)]
@@ -122,7 +125,8 @@ impl Book {
 
     pub(super) fn delivered(&mut self, message: Message, asked_ms: u64, lease_ms: u64) {
         let text = String::from_utf8_lossy(&message.payload);
-        let number: usize = text.trim_end().parse().expect("somebody has published it");
+        let number = text.split(' ').next().and_then(|first| first.parse::<usize>().ok());
+        let number = number.expect("somebody has published it");
         let entry = &mut self.entries[number];
         let faults = [
             (text != payload(number, entry.len), "with another payload"),
