@@ -1,9 +1,11 @@
 """What Python tests and measurements share: processes, a broker, HTTP, and waiting. It needs Python 3.10 and no packages."""
 
 import asyncio
+import base64
 import json
 import os
 import queue
+import random
 import re
 import signal
 import socket
@@ -41,6 +43,16 @@ async def comes_true(condition: Callable[[], Awaitable[object]], seconds: float 
             return False
         await asyncio.sleep(0.1)
     return True
+
+
+def noise(length: int, seed: int | str | None = None) -> bytes:
+    """A payload that takes its whole length on the disk. Make one for each message: the engine also compresses what records share."""
+    return os.urandom(length) if seed is None else random.Random(seed).randbytes(length)
+
+
+def noise_text(length: int, seed: int | str | None = None) -> str:
+    """The same as text that JSON need not escape. LZ4 gains only by repeats, so base64 does not compress either."""
+    return base64.b64encode(noise(length * 3 // 4 + 1, seed)).decode()[:length]
 
 
 def clear_environment() -> None:
