@@ -5,7 +5,7 @@ import threading
 import test_frameworks
 from amqp.exceptions import MessageNacked
 from case import LONG, Cluster
-from testkit import DEADLINE_SECONDS, until
+from testkit import DEADLINE_SECONDS, noise_text, until
 
 
 class Workers(test_frameworks.Workers, Cluster):
@@ -41,7 +41,7 @@ class FullDisks(Workers):
             for number in range(1_400):
                 while True:
                     try:
-                        app.send_task("celery_tasks.note", (number, "x" * 200_000), ignore_result=True)
+                        app.send_task("celery_tasks.note", (number, noise_text(200_000)), ignore_result=True)
                         break
                     except MessageNacked:
                         continue

@@ -13,7 +13,7 @@ import amqp
 from case import LONG, Case, drain, take
 from celery import Celery, group
 from pika import BasicProperties
-from testkit import DEADLINE_SECONDS, Program, until
+from testkit import DEADLINE_SECONDS, Program, noise_text, until
 
 
 class Workers(Case):
@@ -71,7 +71,7 @@ class Frameworks(Workers):
 
         def publish():
             for number in range(500):
-                app.send_task("celery_tasks.note", (number, "x" * 200_000), ignore_result=True)
+                app.send_task("celery_tasks.note", (number, noise_text(200_000)), ignore_result=True)
                 sent.append(number)
 
         threading.Thread(target=publish, daemon=True).start()
@@ -88,7 +88,7 @@ class Frameworks(Workers):
 
         def publish():
             while not has_room.is_set():
-                sent.append(app.send_task("celery_tasks.note", (0, "x" * 20_000), ignore_result=True).id)
+                sent.append(app.send_task("celery_tasks.note", (0, noise_text(20_000)), ignore_result=True).id)
 
         publisher = threading.Thread(target=publish, daemon=True)
         publisher.start()

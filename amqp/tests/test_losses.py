@@ -10,7 +10,7 @@ from decimal import Decimal
 
 from case import Case, drain, letters_to, pump, take
 from pika import BasicProperties
-from testkit import until
+from testkit import noise, until
 
 FULL = {"x-max-length": 1, "x-overflow": "reject-publish"}
 
@@ -169,7 +169,7 @@ class Order(Case):
         self.addCleanup(self.broker.program.close)
         for _ in range(20):
             tag = take(worker, "jobs")[0].delivery_tag
-            second.basic_publish("", "done", bytes(3_000))
+            second.basic_publish("", "done", noise(3_000))
             worker.basic_ack(tag)
         self.assertEqual(len(drain(self.channel(), "done")), 20)
 
@@ -182,7 +182,7 @@ class Order(Case):
         self.addCleanup(self.broker.program.close)
         for tag in [take(worker, "jobs")[0].delivery_tag for _ in range(50)]:
             # All leave in one write.
-            second._impl.basic_publish("", "done", bytes(3_000))
+            second._impl.basic_publish("", "done", noise(3_000))
             worker._impl.basic_ack(tag)
         pump(worker, lambda: self.queue("done")["messages"]["ready"] == 50)
 

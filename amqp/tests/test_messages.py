@@ -7,7 +7,7 @@ from decimal import Decimal
 import pika
 from case import Case, drain, pump, take
 from pika import BasicProperties
-from testkit import NDJSON, until
+from testkit import NDJSON, noise, until
 
 
 class Messages(Case):
@@ -23,7 +23,8 @@ class Messages(Case):
 
     def test_headers_are_stored_once_and_can_be_published_again_over_http(self):
         channel, sent = self.channel("a", "b"), BasicProperties(headers={"task": "shop.tasks.send_mail", "retries": 0, "eta": None})
-        channel.basic_publish("", "a", b"", sent)
+        # This body keeps the record plain. Compression would hide a second copy of the headers.
+        channel.basic_publish("", "a", noise(2_000), sent)
         self.restart()
         [message] = self.broker.ask("POST", "queue/a/receive")["messages"]
         stored = b"".join(file.read_bytes() for file in (self.broker.directory / "data").rglob("*.seg"))

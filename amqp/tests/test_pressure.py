@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pika
 from case import LONG, OPEN, Case, drain, method, pump, take
-from testkit import until
+from testkit import noise, until
 
 
 def publishes(queue, count, size=4_000):
-    frames = [pika.frame.Header(1, size, pika.BasicProperties()), pika.frame.Body(1, bytes(size))]
-    return (method(1, pika.spec.Basic.Publish(routing_key=queue)) + b"".join(frame.marshal() for frame in frames)) * count
+    head = method(1, pika.spec.Basic.Publish(routing_key=queue)) + pika.frame.Header(1, size, pika.BasicProperties()).marshal()
+    return b"".join(head + pika.frame.Body(1, noise(size)).marshal() for _ in range(count))
 
 
 class Pressure(Case):
@@ -84,7 +84,7 @@ class FollowUps(Pressure):
         early.result(LONG)
         worker.cancel()
         worker.close()
-        self.publish(second, bytes(1_200_000)).result(LONG)
+        self.publish(second, noise(1_200_000)).result(LONG)
         self.assertEqual(self.ready(), 2)
 
     def test_another_token_a_reader_of_results_and_a_former_worker_wait(self):
@@ -109,7 +109,7 @@ class FollowUps(Pressure):
             self.begin(web.sendall, OPEN + publishes("done", 300))
         self.until_blocked(12)
         self.assertGreaterEqual(self.broker.ask("GET", "node")["http"]["body_budget_free_bytes"], 2 << 20)
-        self.publish(self.channel(), bytes(100_000)).result(LONG)
+        self.publish(self.channel(), noise(100_000)).result(LONG)
         self.assertEqual(self.ready(), 1)
 
     def test_a_job_passes_the_depth_only_of_its_workers_queues_and_explain_names_it(self):
