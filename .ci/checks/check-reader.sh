@@ -4,6 +4,7 @@
 #
 #   - the golden files with what the engine's own parser finds in them (the .txt beside them),
 #   - logs that the command appended with what the command reads back,
+#   - the same for compressed records, with and without a dictionary, and after the loss of its copies,
 #   - the records that a killed broker left in its journal, as both read them,
 #   - the verdicts of both on a data directory that is good, and on one with a flipped byte.
 #
@@ -19,18 +20,18 @@ reader() { python3 -B tools/reader.py "$@"; }
 
 cat >"$SCRATCH/tool.py" <<'PYTHON'
 """Makes input, and compares what two programs print."""
-import base64, datetime, json, os, random, re, subprocess, sys, zlib
+import base64, datetime, json, os, random, re, struct, subprocess, sys, zlib
 
 LINES, OBJECTS = 6000, 2000
 
 
 def lines(path):
-    """Lines of any bytes but the newline, empty ones among them."""
+    """Lines of any bytes but the newline, empty ones among them. They do not compress, so they fill several segments."""
     dice = random.Random(1)
     with open(path, "wb") as out:
         for number in range(LINES):
             payload = dice.randbytes(dice.choice((0, 1, 7, 40, 300, 1500, 6000))).replace(b"\n", b"?")
-            out.write(payload if number % 3 else b"%d: " % number + payload.hex().encode())
+            out.write(payload if number % 3 else b"%d: " % number + base64.b64encode(dice.randbytes(len(payload) * 3 // 2)))
             out.write(b"\n")
 
 
@@ -62,6 +63,45 @@ def objects(path):
             else:
                 record["payload"] = payload
             out.write(json.dumps(record, ensure_ascii=number % 3 > 0) + "\n")
+
+
+def jobs(path):
+    """Records that resemble each other. Some have what LZ4 writes in a special way: long literals, long, far and overlapping matches."""
+    dice = random.Random(3)
+
+    def text(length):
+        return base64.b64encode(dice.randbytes(length)).decode()[:length]
+
+    with open(path, "w") as out:
+        for number in range(OBJECTS):
+            payload = json.dumps({"task": "shop.tasks.send_mail", "id": text(30), "to": f"{number}@example.org", "state": "waits " * 9})
+            if number % 7 == 0:
+                payload += text(number // 7) + text(dice.randrange(1, 9)) * (number // 7)
+            if number % 500 == 250:
+                payload += text(dice.choice((300, 65_000))) * 3
+            headers = {"type": "order", "trace": text(dice.randrange(20))} if number % 3 else {}
+            record = {"headers": {"all": payload[:2000]}, "payload": ""} if number % 11 == 5 else {"headers": headers, "payload": payload}
+            out.write(json.dumps(record) + "\n")
+
+
+def repeats(path):
+    """Records that compress by themselves. The last one is the largest that may, and only it completes a dictionary."""
+    with open(path, "w") as out:
+        for headers, payload in [({}, "a" * 128), ({"type": "order " * 30}, ""), ({"n": "1"}, "zwölf " * 50), ({}, "ab" * (1 << 20))]:
+            out.write(json.dumps({"headers": headers, "payload": payload}) + "\n")
+
+
+def flags(*segments):
+    """How many records are compressed without and with a dictionary. It goes by their lengths alone, and decodes nothing."""
+    found = []
+    for segment in segments:
+        with open(segment, "rb") as file:
+            content, at = file.read() + bytes(32), 8192
+        while (fields := struct.unpack_from("<8xIHH8xH", content, at))[1]:
+            payload, _, headers, its_flags = fields
+            found.append(its_flags)
+            at += 32 + headers + payload + 7 & ~7
+    print(found.count(1), sum(one >= 0x8000 for one in found))
 
 
 def rows(path):
@@ -211,6 +251,47 @@ expect() {
     "${@:2}" || code=$?
     ((code == $1)) || fail "${*:2}: exit code $code, expected $1"
 }
+
+# compressed LOG: both read what $SCRATCH/LOG has. Counts the records that are compressed in $alone and $with_dictionary.
+readonly PACKED=$SCRATCH/packed
+compressed() {
+    "$PLIMSOLL" read "$PACKED" "$1" --json >"$SCRATCH/command.json"
+    reader records "$PACKED" --log "$1" --json >"$SCRATCH/read.json" 2>/dev/null
+    tool same "$SCRATCH/command.json" "$SCRATCH/read.json" "$SCRATCH/$1"
+    read -r alone with_dictionary < <(tool flags "$PACKED/logs/$1"/*.seg)
+}
+
+# The second life goes on with the dictionary of the first.
+tool jobs "$SCRATCH/jobs"
+head -n 1000 "$SCRATCH/jobs" | "$PLIMSOLL" append "$PACKED" jobs --ndjson
+tail -n +1001 "$SCRATCH/jobs" | "$PLIMSOLL" append "$PACKED" jobs --ndjson
+tool repeats "$SCRATCH/repeats"
+"$PLIMSOLL" append "$PACKED" repeats --ndjson <"$SCRATCH/repeats"
+compressed repeats
+((alone == 4 && with_dictionary == 0)) || fail "repeats: $alone records are compressed alone, $with_dictionary with a dictionary"
+compressed jobs
+((with_dictionary >= 1000)) || fail "jobs: only $with_dictionary records are compressed with a dictionary"
+reader check "$PACKED" >"$SCRATCH/check" || fail "reader.py check: $(<"$SCRATCH/check")"
+"$PLIMSOLL" verify "$PACKED" >/dev/null
+echo "4 records compressed alone, $with_dictionary with a dictionary: read back alike"
+
+# Either copy of the dictionary is enough. Without both, its records are damaged.
+packed=("$PACKED"/logs/jobs/*.seg)
+cp "${packed[-1]}" "$SCRATCH/whole.seg"
+spoil() { printf '\xff\xff' | dd of="${packed[-1]}" bs=1 seek=$(($1 + 100)) conv=notrunc status=none; }
+for copy in 2048 6144; do
+    spoil "$copy"
+    # The reader comes first, because the command may restore the copy.
+    reader records "$PACKED" --log jobs --json 2>/dev/null | cmp "$SCRATCH/read.json" -
+    "$PLIMSOLL" read "$PACKED" jobs --json | cmp "$SCRATCH/command.json" -
+    cp "$SCRATCH/whole.seg" "${packed[-1]}"
+done
+spoil 2048
+spoil 6144
+expect 1 reader check "$PACKED" >"$SCRATCH/check"
+expect 1 "$PLIMSOLL" verify "$PACKED" --json >"$SCRATCH/verify" 2>/dev/null
+lost=$(tool damage "$SCRATCH/verify" "$SCRATCH/check")
+echo "one copy of a dictionary is enough; without both, both say damage at byte ${lost##* }"
 
 # An unfinished cut or reset: the last file of a log has the special name, and a later one is still there.
 for kind in cut reset; do
