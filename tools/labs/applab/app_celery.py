@@ -10,7 +10,7 @@ from threading import Thread
 from typing import Any
 
 from celery import Celery, Task, group
-from jobs import PARTS, PAYLOAD, note, queue_for, queues
+from jobs import PARTS, note, queue_for, queues, random_payload
 
 app = Celery("app_celery", broker=os.environ["AMQP_URL"], backend="rpc://")
 if "OWN_DEFAULTS" not in os.environ:
@@ -76,6 +76,6 @@ def send(kind: str, number: int) -> None:
     if kind == "chain":
         first = step.si(number, "first").set(queue=queue_for(number))
         # The first message carries the second, with its payload.
-        (first | step.si(number, "second", PAYLOAD).set(queue=queue_for(number, 1))).delay()
+        (first | step.si(number, "second", random_payload()).set(queue=queue_for(number, 1))).delay()
     else:
-        app.tasks[f"app_celery.{kind}"].apply_async((number, PAYLOAD), queue=queue_for(number))
+        app.tasks[f"app_celery.{kind}"].apply_async((number, random_payload()), queue=queue_for(number))

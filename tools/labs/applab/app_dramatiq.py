@@ -9,7 +9,7 @@ from typing import Any
 import dramatiq
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.middleware import CurrentMessage
-from jobs import PARTS, PAYLOAD, note, queue_for, queues
+from jobs import PARTS, alike_payload, note, queue_for, queues
 
 broker = RabbitmqBroker(url=os.environ["AMQP_URL"], confirm_delivery="OWN_DEFAULTS" not in os.environ)
 broker.add_middleware(CurrentMessage())
@@ -64,8 +64,8 @@ def prepare_web() -> None:
 
 def send(kind: str, number: int) -> None:
     if kind == "chain":
-        (message(kind, number, PAYLOAD) | message("step", number, "second", hops=1)).run()
+        (message(kind, number, alike_payload()) | message("step", number, "second", hops=1)).run()
     elif kind == "result":
-        broker.enqueue(message(kind, number, PAYLOAD, on_success="read"))
+        broker.enqueue(message(kind, number, alike_payload(), on_success="read"))
     else:
-        broker.enqueue(message(kind, number, PAYLOAD))
+        broker.enqueue(message(kind, number, alike_payload()))

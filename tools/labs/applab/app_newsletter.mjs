@@ -1,5 +1,6 @@
 // The jobs of app_newsletter.py, for Plimsoll's Node client.
 
+import { randomBytes } from 'node:crypto'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { Client } from 'plimsoll-client'
 
@@ -23,6 +24,6 @@ jobs.job('backlog', (/** @type {{ number: number }} */ { number }) => note('back
 jobs.job('large_newsletter', async (/** @type {{ count: number }} */ { count }) => {
   const run = readFileSync(String(process.env.NOTES), 'utf8').split('run ').length
   note('run', run)
-  const rows = Array.from({ length: count }, (_, nth) => ({ subscriber: run + nth, text: 'x'.repeat(80_000) }))
+  const rows = Array.from({ length: count }, (_, nth) => ({ subscriber: run + nth, text: randomBytes(60_000).toString('base64') }))
   await mail.enqueueAll(rows, { then: report.call(), atomic: true })
 })

@@ -4,7 +4,7 @@ import os
 import signal
 from pathlib import Path
 
-from jobs import PAYLOAD, note, queues
+from jobs import note, queues, random_payload
 from plimsoll_client import Client, current_message
 
 jobs = Client().job_queue(queues()[0], retry_delay_ms=500)
@@ -43,4 +43,5 @@ def large_newsletter(count: int) -> None:
     # Giving way uses no attempt, so the notes count the runs.
     run = Path(os.environ["NOTES"]).read_text().count("run ") + 1
     note("run", run)
-    mail.enqueue_all(({"subscriber": number, "text": PAYLOAD} for number in range(run, run + count)), then=report.call(), atomic=True)
+    rows = ({"subscriber": number, "text": random_payload()} for number in range(run, run + count))
+    mail.enqueue_all(rows, then=report.call(), atomic=True)

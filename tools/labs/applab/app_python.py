@@ -7,7 +7,7 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
 
-from jobs import PARTS, PAYLOAD, note, queue_for, queues
+from jobs import PARTS, note, queue_for, queues, random_payload
 from plimsoll_client import Client, Enqueued, JobQueue, Message, PlimsollError, RetryLater, current_message
 
 
@@ -94,6 +94,6 @@ def prepare_web() -> None:
 
 
 def send(kind: str, number: int) -> None:
-    job = job_queues[queue_for(number)].enqueue(kind, {"number": number, "payload": PAYLOAD})
+    job = job_queues[queue_for(number)].enqueue(kind, {"number": number, "payload": random_payload()})
     if kind == "result":
         awaited.put((number, job))

@@ -126,6 +126,11 @@ class Brokers:
     def explain(self, queue: str) -> Any:
         return self.nodes[0].ask("GET", f"queue/{queue}/explain")
 
+    def saved_bytes(self) -> int:
+        """What compression saves on the first node, at its last measurement."""
+        usage = self.nodes[0].ask("GET", "node")["data"][0]["usage"]
+        return int(usage["live_plain_bytes"] - usage["live_bytes"]) if usage else 0
+
     def backlogs(self) -> dict[str, int]:
         """The messages of each queue, dead ones too. A queue that cannot be read does not count as empty."""
         queues = self.nodes[0].ask("GET", "queue?limit=1000")["queues"]

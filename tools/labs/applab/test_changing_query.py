@@ -6,7 +6,7 @@ from contextlib import closing
 
 from application import Application, Step
 from case import Case
-from jobs import PAYLOAD
+from jobs import random_payload
 from plimsoll_client import Client, PlimsollError
 
 COUNT = 1_200
@@ -65,7 +65,7 @@ class GivingWay(Newsletter):
             queue.enqueue("large_newsletter", {"count": LARGE_COUNT})
             while not self.is_full():
                 try:
-                    queue.enqueue("backlog", {"number": backlog, "text": PAYLOAD}, key=f"backlog-{backlog}")
+                    queue.enqueue("backlog", {"number": backlog, "text": random_payload()}, key=f"backlog-{backlog}")
                     backlog += 1
                 except PlimsollError as error:
                     self.assertIn(error.code, ("ERR_LIMITED", "CONNECTION_FAILED"))

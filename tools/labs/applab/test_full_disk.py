@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 from application import FRAMEWORKS
 from case import Case
+from jobs import PAYLOAD_LENGTH
 
 
 class Short(Case):
@@ -15,6 +16,8 @@ class Short(Case):
             self.brokers.take_space(56)
             shop = self.deploy(FRAMEWORKS)
             self.fill()
+            self.wait("Dramatiq's jobs are compressed", lambda: [] if self.brokers.saved_bytes() > PAYLOAD_LENGTH else ["they are plain"])
+            self.say(f"that saves {self.brokers.saved_bytes() >> 10} KiB")
             self.start_workers(shop)
             self.finish(shop)
 
