@@ -86,7 +86,7 @@ def read_early(broker):
     broker.queue("PUT", "due", "", {})
     begun, wait_ms = time.monotonic(), 2_500
     body = b"".join(b'{"payload":"due %d","delay_ms":%d}\n' % (number, wait_ms) for number in range(20))
-    bulk = b"".join(b'{"payload":"%s","delay_ms":1}\n' % (b"x" * 2_000) for _ in range(250))
+    bulk = b"".join(b'{"payload":"%s","delay_ms":1}\n' % testkit.noise_text(2_000, number).encode() for number in range(250))
     for lines_of in (body, bulk):
         broker.queue("POST", "due", "/messages", lines_of, {"Content-Type": "application/x-ndjson"})
     # The broker looks twice a second for what keeps a file: these must be due, and read, before its second look.

@@ -1,6 +1,7 @@
 // Pages that stay open.
 
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { statfsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, describe, it } from "node:test";
@@ -47,7 +48,7 @@ describe("open pages", () => {
   it("a filled disk turns the banner without waiting for a poll", { skip: !DISK && "no small disk" }, async (t) => {
     const broker = await Broker.start(join(DISK, "data"));
     t.after(() => broker.stop());
-    await broker.declare("hoard", [{ payload: "x".repeat(200_000) }]);
+    await broker.declare("hoard", [{ payload: randomBytes(150_000).toString("base64") }]);
     await inTab(broker, {}, async (page) => {
       const ballast = join(DISK, "ballast");
       const icon = () => page.getAttribute("link[rel=icon]", "href");

@@ -1,7 +1,6 @@
 """A new node, or one that was away, catches up with a backlog while publishers go on."""
 
 import asyncio
-import json
 import os
 import signal
 import subprocess
@@ -10,6 +9,7 @@ from argparse import Namespace
 
 from hosts import run
 from lab import Lab
+from testkit import noise, noise_text
 from users import Caller, Users
 
 SIZE = 64 << 10
@@ -50,10 +50,10 @@ async def start_cluster(lab: Lab, in_memory: int) -> None:
 
 
 async def publish_backlog(lab: Lab, options: Namespace) -> None:
-    line = json.dumps({"payload": os.urandom(SIZE // 2).hex()}).encode() + b"\n"
     wanted, stored = int(options.gib * (1 << 30)) // SIZE, 0
     while stored < wanted:
-        answer = await lab.ask("POST /api/v1/queue/backlog:a/messages", line * 32, expected=(200, 207, 429, 503), headers="Content-Type: application/x-ndjson\r\n")
+        lines = "".join(f'{{"payload":"{noise_text(SIZE)}"}}\n' for _ in range(32)).encode()
+        answer = await lab.ask("POST /api/v1/queue/backlog:a/messages", lines, expected=(200, 207, 429, 503), headers="Content-Type: application/x-ndjson\r\n")
         stored += sum(result["status"] == 201 for result in answer.get("results", []))
     lab.say(f"the backlog has {stored * SIZE / (1 << 30):.1f} GiB")
 
@@ -106,7 +106,7 @@ async def catch_up(lab, options):
         caller = Caller(lab.token)
         while True:
             begun = time.monotonic()
-            status, _ = await caller.ask(owner, "POST /api/v1/queue/backlog:live/messages", b"x" * 1024, patience=10)
+            status, _ = await caller.ask(owner, "POST /api/v1/queue/backlog:live/messages", noise(1024), patience=10)
             assert status in (201, 503), status
             times.append(time.monotonic() - begun)
             await asyncio.sleep(0.005)

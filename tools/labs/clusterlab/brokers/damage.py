@@ -12,7 +12,7 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Any
 
-from testkit import comes_true
+from testkit import comes_true, noise_text
 from users import NoAnswer
 
 WAYS = ["flipped", "cut", "emptied", "removed", "rolled back"]
@@ -58,7 +58,7 @@ async def damage(lab: Any, options: Namespace) -> None:
         return {}
 
     async def publish(host: Any, kind: str) -> set[str]:
-        names = [f"{kind} {number} ".ljust(5_000, ".") for number in range(40)]
+        names = [f"{kind} {number} {noise_text(5_000, f'{kind} {number}')}"[:5_000] for number in range(40)]
         answer = await ask(host, "messages", "".join(json.dumps({"payload": name}) + "\n" for name in names).encode(), LINES)
         return {name for name, line in zip(names, answer.get("results", []), strict=False) if line["status"] == 201}
 

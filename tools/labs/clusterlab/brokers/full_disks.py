@@ -11,7 +11,7 @@ from argparse import Namespace
 from typing import Any
 
 from tenants import add_live_tenants
-from testkit import comes_true
+from testkit import comes_true, noise_text
 from users import NoAnswer
 
 LINES = "Content-Type: application/x-ndjson\r\n"
@@ -73,7 +73,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
             await asyncio.sleep(0.05)
 
     async def publish(queue: str, count: int, size: int) -> int:
-        lines = (json.dumps({"payload": "x" * size}) + "\n") * count
+        lines = "".join(json.dumps({"payload": noise_text(size)}) + "\n" for _ in range(count))
         answer = await ask(f"POST {queue}/messages", lines.encode(), LINES, (200, 429))
         return sum(line["status"] == 201 for line in answer.get("results", []))
 

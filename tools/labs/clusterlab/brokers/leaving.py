@@ -5,7 +5,7 @@ import contextlib
 from argparse import Namespace
 from typing import Any
 
-from testkit import comes_true
+from testkit import comes_true, noise_text
 from users import NoAnswer
 
 QUEUE = "/api/v1/queue/jobs"
@@ -22,7 +22,7 @@ async def leaving(lab: Any, _: Namespace) -> None:
     waiting: set[str] = set()
 
     async def publish() -> bool:
-        answer = await lab.ask(f"POST {QUEUE}/messages", b"x" * 100_000, expected=(201, 429, 503))
+        answer = await lab.ask(f"POST {QUEUE}/messages", noise_text(100_000).encode(), expected=(201, 429, 503))
         waiting.update([answer["id"]] if "id" in answer else [])
         return len(waiting) == COUNT
 

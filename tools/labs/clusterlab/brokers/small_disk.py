@@ -3,7 +3,7 @@
 import asyncio
 import time
 
-from testkit import comes_true
+from testkit import comes_true, noise_text
 
 MIB = 1 << 20
 
@@ -27,7 +27,7 @@ async def small_disk(lab, options):
     stored = {"there": 0, "elsewhere": 0}
 
     async def publish(name, expected=(201,), size=1_000):
-        answer = await lab.ask(f"POST /api/v1/queue/{name}/messages", b"x" * size, expected=expected)
+        answer = await lab.ask(f"POST /api/v1/queue/{name}/messages", noise_text(size).encode(), expected=expected)
         stored[name] += "id" in answer
         return answer
 

@@ -6,11 +6,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from testkit import NDJSON, comes_true
+from testkit import NDJSON, comes_true, noise_text
 
 QUEUES = 24
 TINY = 64 << 10
-BATCH = (json.dumps({"payload": "x" * 4_000}) + "\n").encode() * 100
+
+
+def batch() -> bytes:
+    return "".join(json.dumps({"payload": noise_text(4_000)}) + "\n" for _ in range(100)).encode()
 
 
 def queue_bytes(host: Any) -> int:
@@ -27,10 +30,10 @@ async def stuck_messages(lab: Any, _: Namespace) -> None:
     for queue in queues:
         await lab.ask(f"PUT {queue}", {})
         for _batch in range(7):
-            await lab.ask(f"POST {queue}/messages", BATCH, headers=NDJSON)
+            await lab.ask(f"POST {queue}/messages", batch(), headers=NDJSON)
 
     async def are_written() -> bool:
-        return all(queue_bytes(host) > QUEUES * 7 * len(BATCH) for host in lab.hosts)
+        return all(queue_bytes(host) > QUEUES * 7 * len(batch()) for host in lab.hosts)
 
     assert await comes_true(are_written, 60), "the replicas do not write their messages"
     for nth, queue in enumerate(queues):
