@@ -84,7 +84,7 @@ async fn only_who_may_see_the_node_sees_stored_sizes() {
         let get = async |path: &str| {
             served.ask_as(&token, &format!("GET {path}"), "").await.has(200).json()
         };
-        let (shown, listed) = (get("/queue/jobs").await, get("/queues?sort=size").await);
+        let (shown, listed) = (get("/queue/jobs").await, get("/queue?sort=size").await);
         let (plain, size) =
             (shown["bytes"].as_u64().unwrap(), shown["bytes_on_disk"].as_u64().unwrap());
         assert!(if sees { size < plain / 2 } else { size == plain }, "{grant}: {shown}");

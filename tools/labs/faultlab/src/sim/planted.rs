@@ -271,7 +271,7 @@ planted! {
     planted_dictionary_not_written_is_caught: DictionaryNotWritten,
         By::Plan("compress_in_a_later_commit");
     planted_dictionary_not_checked_is_caught: DictionaryNotChecked,
-        By::Plan("compress_in_the_first_commit");
+        By::Plan("compress_in_a_later_commit");
     planted_dictionary_not_written_again_is_caught: DictionaryNotWrittenAgain,
         By::Plan("compress_recovery_after_a_failed_sync");
     planted_dictionary_not_carried_is_caught: DictionaryNotCarried,
