@@ -20,7 +20,8 @@ const EVENTS: &str = "data/logs/broker/events/01";
 
 async fn start(dir: &Path, journal: Journal) -> Broker {
     let mut options = journal.with(BrokerOptions::new(vec![dir.join("data")]));
-    options.node.segment_size = 64 << 10;
+    // Its messages are alike, and must fill files.
+    (options.node.segment_size, options.node.compress) = (64 << 10, false);
     Broker::start(options).await.unwrap()
 }
 

@@ -139,7 +139,12 @@ async fn long(dir: &Path) -> Vec<PathBuf> {
     let broker = start(dir).await;
     declare(&broker, &name("jobs")).await;
     for _ in 0..LONG {
-        publish(&broker, &name("jobs"), &"x".repeat(9_000)).await;
+        publish(
+            &broker,
+            &name("jobs"),
+            &String::from_iter((0..9_000).map(|_| fastrand::alphabetic())),
+        )
+        .await;
     }
     stop(broker).await;
     let files = files(&dir.join(QUEUE).join("4"));
@@ -243,8 +248,8 @@ async fn q1_an_older_copy_of_a_queue_is_missed_without_an_orderly_stop() {
     let clock = Arc::new(Clock::new(0));
     let mut options = options(dir.path());
     options.clock = Some(Arc::<Clock>::clone(&clock));
-    // The copy must hold the first message.
-    options.node.journal = false;
+    // The copy must hold the first message, and the noted end is found by its text.
+    (options.node.journal, options.node.compress) = (false, false);
     let broker = Broker::start(options).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;

@@ -109,7 +109,7 @@ fn records_that_differ_from_the_committed_ones_are_found_and_never_read() {
 fn a_leader_that_has_failed_for_its_damage_is_fit_again_when_those_records_are_freed() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::default();
-    options.segment_size = 1 << 20;
+    (options.segment_size, options.compress) = (1 << 20, false);
     let (engine, name) = (Node::open(dir.path(), options).unwrap(), LogName::new("a").unwrap());
     let log = engine.open_log(&name, LogOptions::default()).unwrap();
     for _ in 0..10 {

@@ -31,7 +31,8 @@ const LAYOUT: Layout = Layout {
 
 fn engine(dir: &Path) -> Node {
     let mut options = NodeOptions::default();
-    options.segment_size = 64 << 10;
+    // Its records repeat a text, and must fill files.
+    (options.segment_size, options.compress) = (64 << 10, false);
     Node::open(dir, options).unwrap()
 }
 

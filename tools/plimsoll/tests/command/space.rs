@@ -49,7 +49,7 @@ fn check(data: &Path, url: Option<&str>, messages: u64) -> u64 {
 }
 
 fn publish(url: &str, queue: &str, bytes: u64) {
-    let payload = "x".repeat(bytes.try_into().unwrap());
+    let payload = crate::support::letters(bytes.try_into().unwrap());
     ask(url, &format!("POST /queue/{queue}/messages"), &payload).has(201);
 }
 

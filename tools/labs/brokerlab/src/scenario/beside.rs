@@ -41,7 +41,7 @@ impl Args {
 }
 
 fn payload(number: u64, size: usize) -> Bytes {
-    format!("{number:016}").repeat(size / 16).into()
+    crate::content::payload(0, number, size)
 }
 
 /// Publishes, receives and acknowledges until it is told to stop. Says how many messages went through.

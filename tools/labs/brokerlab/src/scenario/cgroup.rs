@@ -193,7 +193,9 @@ async fn hammer(
     for _ in 0..publishers {
         let (mut client, queue) = (server.client(Wire::H1), queue.to_owned());
         all.spawn(async move {
-            let message = Publish { payload: Bytes::from(vec![7; size]), ..Publish::default() };
+            // One that would compress would not fill the disk.
+            let payload = crate::content::payload(0, fastrand::u64(..1 << 30), size);
+            let message = Publish { payload, ..Publish::default() };
             let (begun, mut ends) = (Instant::now(), BTreeMap::<String, u64>::new());
             let mut refused = 0;
             while refused < 20 && begun.elapsed() < Duration::from_secs(60) {

@@ -6,7 +6,7 @@ use plimsoll::clock::SystemClock;
 use plimsoll::format::checkpoint::Checkpoint;
 use plimsoll::format::header::Header;
 use plimsoll::format::journal::END_FILE;
-use plimsoll::format::{BLOCK_LEN, CHECKPOINT_POSITION};
+use plimsoll::format::{BLOCK_LEN, CHECKPOINT_POSITION, SECTOR_LEN};
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::inspect::{self, Item};
 use plimsoll::repair::{self, RepairError};
@@ -58,7 +58,9 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         last = last.max(Some(to.join(name)).filter(|of| of.extension() == Some("seg".as_ref())));
     }
     let Some((block, path)) = last.as_deref().and_then(vouch).zip(last) else { return Ok(()) };
-    fs::File::options().write(true).open(path)?.write_all_at(&block.encode(), CHECKPOINT_POSITION)
+    // The rest of the block may have the last good copy of the dictionary.
+    let sector = &block.encode()[..SECTOR_LEN];
+    fs::File::options().write(true).open(path)?.write_all_at(sector, CHECKPOINT_POSITION)
 }
 
 /// A checkpoint after the last record of a log's last file, if that follows damage. Without it, damage in the last write looks like a

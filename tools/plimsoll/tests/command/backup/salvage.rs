@@ -17,7 +17,8 @@ fn flip(path: &Path, text: &[u8]) -> usize {
 
 #[test]
 fn each_record_comes_from_any_copy_and_what_none_has_is_reported() {
-    let (dir, mut nodes) = (Dir::new(), Nodes::three());
+    // It finds the records by their texts.
+    let (dir, mut nodes) = (Dir::new(), Nodes::three_with(" --set broker.compress=false"));
     let (file, url) = (dir.path("file"), nodes.url(1).to_owned());
     let data = [1, 2, 3].map(|node| nodes.home(node).join("data"));
     ask(&url, "PUT /queue/orders", "").has(201);

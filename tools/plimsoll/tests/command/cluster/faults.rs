@@ -62,7 +62,8 @@ fn a_node_that_has_lost_entries_elects_nobody_and_is_repaired() {
     nodes.ask(1, "PUT /queue/jobs", "").has(201);
     nodes.whole();
     nodes.kill(2);
-    let sent = Vec::from_iter(texts(20).into_iter().map(|text| text + &"x".repeat(1_000)));
+    let sent =
+        Vec::from_iter(texts(20).into_iter().map(|text| text + &crate::support::letters(1_000)));
     publish(&nodes, 1, &sent);
     [1, 3].into_iter().for_each(|node| nodes.kill(node));
     let logs = nodes.home(3).join("data/logs/cluster/shard").read_dir().unwrap().flatten();

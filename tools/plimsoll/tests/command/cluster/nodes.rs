@@ -48,6 +48,8 @@ pub(crate) struct Nodes {
     dir: Dir,
     running: Vec<Option<Running>>,
     network: Network,
+    /// Further flags of every node.
+    settings: &'static str,
     /// Sent with every request.
     pub(crate) token: Option<String>,
 }
@@ -56,11 +58,15 @@ impl Nodes {
     pub(crate) fn none() -> Self {
         let dir = Dir::new();
         dir.file("secret", SECRET);
-        Self { dir, running: Vec::new(), network: Network::claim(), token: None }
+        Self { dir, running: Vec::new(), network: Network::claim(), settings: "", token: None }
     }
 
     pub(crate) fn three() -> Self {
-        let mut nodes = Self::none();
+        Self::three_with("")
+    }
+
+    pub(crate) fn three_with(settings: &'static str) -> Self {
+        let mut nodes = Self { settings, ..Self::none() };
         (1..=3).for_each(|node| nodes.start(node));
         nodes.whole();
         nodes
@@ -81,6 +87,7 @@ impl Nodes {
     pub(crate) fn own_flags(&self, node: usize) -> String {
         let (address, secret) = (self.address(node), self.dir.path("secret"));
         format!("--listen 127.0.0.1:0 --cluster {address} --secret-file {}", secret.display())
+            + self.settings
     }
 
     pub(crate) fn flags(&self, node: usize) -> String {

@@ -87,6 +87,11 @@ pub(crate) fn command(line: &str, path: &Path) -> Command {
     command
 }
 
+/// Random text, which takes its full length on the disk.
+pub(crate) fn letters(len: usize) -> String {
+    std::iter::repeat_with(fastrand::alphabetic).take(len).collect()
+}
+
 /// Runs it to its end without input.
 pub(crate) fn run(line: &str, path: &Path) -> Run {
     Run::new(command(line, path).output().unwrap())

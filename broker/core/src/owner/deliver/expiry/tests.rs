@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 fn open(data: &Path) -> (Node, plimsoll::Log) {
     let mut options = NodeOptions::default();
-    options.segment_size = 64 << 10;
+    (options.segment_size, options.compress) = (64 << 10, false);
     let node = Node::builder(data).options(options).open().unwrap();
     let log = node.open_log(&LogName::new("jobs").unwrap(), LogOptions::default()).unwrap();
     (node, log)
