@@ -43,6 +43,9 @@ async fn three_times_the_jobs_fit_and_drain_from_a_full_disk_past_one_that_is_st
     let count = fill(&scene).await;
     assert!(count >= 3 * plain, "{count} jobs, and {plain} without compression");
     scene.crash().await;
+    let catalogue = format!("/data/logs/broker/catalogue/{:020}.seg", 0);
+    let small = plimsoll::inspect::segment(&scene.fs, catalogue.as_ref(), &|| ()).records;
+    assert!(small.count > 1 && small.bytes == small.plain_bytes, "small logs stay plain");
     let stuck = scene.take(1).await;
     scene.settle(Verb::NackAfter(DAY), &stuck).await;
     let mut next = 2;

@@ -76,7 +76,8 @@ fn open(engine: &Node, layout: Layout, name: &str, base: u64) -> Result<Local, S
     let full = if base == 0 { name.to_owned() } else { format!("{name}_{base}") };
     let mut options = LogOptions::default();
     options.small = (layout.is_small)(name);
-    options.use_reserve = options.small;
+    // The broker plans its reserve with the plain sizes of the small logs.
+    (options.use_reserve, options.compress) = (options.small, !options.small);
     let log = engine.open_log(&LogName::new(&full).map_err(|why| why.to_string())?, options);
     Ok(Local::new(log.map_err(|why| format!("{full}: {why}"))?, base))
 }

@@ -25,7 +25,7 @@ pub(super) fn is_copy(log: &str) -> bool {
 
 fn open(node: &Node, name: &str, create: bool) -> Result<Log, Failed> {
     let mut options = LogOptions::default();
-    (options.small, options.create) = (true, create);
+    (options.small, options.compress, options.create) = (true, false, create);
     Ok(node.open_log(&LogName::new(name)?, options)?)
 }
 

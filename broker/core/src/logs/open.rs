@@ -34,6 +34,8 @@ pub(super) fn open(
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
     (options.small, options.create, options.known_end) = (small, create, known_end);
+    // The reserve compares the sizes of the small logs with those of snapshots and copies, which are plain.
+    options.compress = !small;
     let mut repairs = Repairs::default();
     loop {
         let log = node.open_log(&name, options.clone())?;

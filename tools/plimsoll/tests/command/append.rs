@@ -219,7 +219,7 @@ fn where_files_are_small_the_log_says_what_fits() {
 #[test]
 fn a_log_opened_small_has_small_files() {
     let dir = Dir::new();
-    let input = String::from_iter((0..20_000).map(|_| support::letters(1_000) + "\n")).into_bytes();
+    let input = support::long_lines(20_000);
     feed("append {} small --small", &dir.data(), &input).exits(0);
     let largest = |log| {
         let files = support::segments(&dir.data(), log);

@@ -113,7 +113,7 @@ fn a_full_disk_is_named_as_that_and_what_was_confirmed_is_told_and_kept() {
     let Some(mount) = or_skip(name, Mount::tmpfs(16 << 20)) else { return };
     let data = mount.path().join("data");
     run("append {} orders", &data).exits(0);
-    let input: Vec<u8> = (0..40_000).flat_map(|n| format!("{n:01000}\n").into_bytes()).collect();
+    let input = crate::support::long_lines(40_000);
     let told = feed("append {} orders --json --timeout 1s", &data, &input);
     // Refused by the disk, or before it by the gate.
     assert!([3, 75].contains(&told.code), "{}: {}", told.code, told.stderr);

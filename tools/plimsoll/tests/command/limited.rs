@@ -1,17 +1,12 @@
 //! `plimsoll append` where space runs low: slowed, refused, and going on.
 
 use crate::support::mounted::{Mount, filler, or_skip, with_inodes};
-use crate::support::{Dir, Run, feed, finish, run, signal, spawn, until};
+use crate::support::{Dir, Run, feed, finish, long_lines, run, signal, spawn, until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 
 const MIB: usize = 1 << 20;
-
-/// Numbered lines of 1,000 bytes and a newline.
-fn lines(count: u64) -> Vec<u8> {
-    (0..count).flat_map(|number| format!("{number:01000}\n").into_bytes()).collect()
-}
 
 /// What a run with --json has told of one kind.
 fn events(told: &Run, kind: &str) -> Vec<Value> {
@@ -22,7 +17,8 @@ fn events(told: &Run, kind: &str) -> Vec<Value> {
 fn holds(data: &Path, last: u64) {
     run("verify {}", data).exits(0);
     let read = run("read {} orders", data).exits(0);
-    let numbers = read.text().lines().map(|line| line.parse::<u64>().unwrap());
+    let numbers =
+        read.text().lines().map(|line| line.split(' ').next().unwrap().parse::<u64>().unwrap());
     let all: Vec<u64> = numbers.collect();
     assert!(all.len() as u64 > last, "{} records, {last} was confirmed", all.len());
     let start = all.first().copied().unwrap_or(0);
@@ -32,7 +28,7 @@ fn holds(data: &Path, last: u64) {
 fn slows_then_refuses(mount: &Mount) {
     let data = mount.path().join("data");
     run("append {} orders", &data).exits(0);
-    let input = lines(70_000);
+    let input = long_lines(70_000);
     let told = feed("append {} orders --timeout 2s", &data, &input).exits(75);
     for text in ["appends are slowed: ", "waiting, for 2s at most: ", "ERR_LIMITED", "for disk"] {
         assert!(told.stderr.contains(text), "{text:?} is not in {}", told.stderr);
@@ -48,7 +44,7 @@ fn slows_then_refuses(mount: &Mount) {
     // Not at hard, but one file before it; and what frees space brings it back.
     run("append {} orders --timeout 0s", &data).exits(0);
     run(&format!("truncate {{}} orders --before {last}"), &data).exits(0);
-    let told = feed("append {} orders --timeout 0s --json", &data, &lines(1000)).exits(0);
+    let told = feed("append {} orders --timeout 0s --json", &data, &long_lines(1000)).exits(0);
     assert_eq!(events(&told, "appended")[0]["refusals"], 0);
     run("verify {}", &data).exits(0);
 }
@@ -111,7 +107,7 @@ fn an_append_that_waits_goes_on_by_itself_when_somebody_else_frees_space() {
     run("append {} orders", &data).exits(0);
     let filler = filler(mount.path(), 55 * MIB);
     let mut child = spawn("append {} orders --timeout 10m --json", &data);
-    child.stdin.take().unwrap().write_all(&lines(3)).unwrap();
+    child.stdin.take().unwrap().write_all(&long_lines(3)).unwrap();
     let mut told = BufReader::new(child.stdout.take().unwrap());
     let mut event = |kind: &str| {
         let mut line = String::new();

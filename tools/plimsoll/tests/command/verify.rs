@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// A data directory with two logs, one of several segments.
 fn filled(dir: &Dir) -> PathBuf {
-    let input: Vec<u8> = (0..12_000).flat_map(|n| format!("{n:01000}\n").into_bytes()).collect();
+    let input = crate::support::long_lines(12_000);
     feed("append {} long --small", &dir.data(), &input).exits(0);
     feed("append {} short/one", &dir.data(), &numbered(10)).exits(0);
     dir.data()

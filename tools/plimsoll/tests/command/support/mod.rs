@@ -89,7 +89,10 @@ pub(crate) fn command(line: &str, path: &Path) -> Command {
 
 /// Random text, which takes its full length on the disk.
 pub(crate) fn letters(len: usize) -> String {
-    std::iter::repeat_with(fastrand::alphabetic).take(len).collect()
+    let mut random = vec![0; len];
+    fastrand::fill(&mut random);
+    random.iter_mut().for_each(|byte| *byte = b'a' + *byte % 26);
+    String::from_utf8(random).unwrap()
 }
 
 /// Runs it to its end without input.
@@ -199,6 +202,12 @@ pub(crate) fn segments(data: &Path, log: &str) -> Vec<PathBuf> {
 /// A stored segment file of the engine's tests.
 pub(crate) fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(name)
+}
+
+/// Lines of 1,000 bytes, which begin with their numbers and take their full length on the disk.
+pub(crate) fn long_lines(count: u64) -> Vec<u8> {
+    String::from_iter((0..count).map(|number| format!("{number:08} {}\n", letters(991))))
+        .into_bytes()
 }
 
 /// Lines `0`, `1`, ... up to `count`.
