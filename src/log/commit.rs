@@ -198,7 +198,9 @@ impl Shared {
     fn take_job(&self, state: &mut State) -> Option<Job> {
         let mut chunk = state.chunks.pop_front()?;
         state.in_flight = chunk.record_bytes;
-        state.commit_size.note(chunk.record_bytes, self.committing.begin(chunk.record_bytes));
+        // By their plain size, or compression would turn large commits into small ones, whose zeros cost more than it saves.
+        let others = self.committing.begin(chunk.record_bytes);
+        state.commit_size.note(chunk.record_bytes + chunk.saved, others);
         // Whole blocks are written, so that the kernel need not read the last one first.
         let unpadded = chunk.buffer.len();
         let padded = unpadded.next_multiple_of(BLOCK_LEN);

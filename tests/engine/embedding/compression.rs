@@ -140,6 +140,17 @@ fn records_that_do_not_gain_cost_no_byte_and_later_ones_are_compressed() {
 }
 
 #[test]
+fn large_commits_get_no_zeros_when_they_are_compressed() {
+    let (fs, all) = (SimFileSystem::new(1), jobs(10_000));
+    fs.set_unwritten_extents(true);
+    let node = start(&fs);
+    let log = open(&node, "a");
+    append(&log, &all, 500);
+    let (written, held) = (node.stats().commits.bytes, log.bytes().held);
+    assert!(held * 4 < plain(&all) && written < held + held / 4, "{written} bytes for {held}");
+}
+
+#[test]
 fn a_directory_keeps_layout_1_until_a_record_is_to_be_compressed() {
     let (fs, clock, node) = simulated();
     let (log, all) = (open(&node, "a"), jobs(200));
