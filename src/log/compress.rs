@@ -19,16 +19,16 @@ const CREDIT_MAX: u64 = 8 << 10;
 const PAUSE_TIMES: u64 = 128 * GAIN_PARTS;
 const PAUSE_MAX: u64 = 32 << 20;
 
-/// Unless the disk is the limit, a data directory compresses one byte in so many nanoseconds: 8 MB a second, or a 20th of a processor.
-const NANOS_A_BYTE: u64 = 125;
+/// Unless the disk is the limit, a data directory compresses one byte in so many nanoseconds: 2 MB a second, or a few percent of a processor.
+const NANOS_A_BYTE: u64 = 500;
 /// An idle directory saves up for so long.
-const BURST: Duration = Duration::from_secs(2);
+const BURST: Duration = Duration::from_secs(4);
 /// Space is the limit once one of so many parts of the most free space is gone.
 const FILLING_PARTS: u64 = 16;
 /// A commit of at least so many bytes tells how fast the device is.
 const LARGE_COMMIT: u64 = 64 << 10;
-/// It was slow if it took this long, and a further microsecond for so many bytes. Compressing is faster than that.
-const SLOW: (Duration, u64) = (Duration::from_micros(500), 250);
+/// It was slow if it took this long, and a further microsecond for so many bytes: about the speed of compressing.
+const SLOW: (Duration, u64) = (Duration::from_millis(1), 150);
 /// Slow commits count up to this, and others down. The device is the limit from half of it on.
 const SLOW_SCORE_MAX: u32 = 16;
 
@@ -198,17 +198,17 @@ mod tests {
             (0..count).for_each(|_| on.note_commit(bytes, Duration::from_millis(millis)));
         };
         assert_eq!(limited(&|on| on.note_free(1_500)), 1.0);
-        assert_eq!(limited(&|on| commits(on, 8, 200_000, 2)), 1.0);
+        assert_eq!(limited(&|on| commits(on, 8, 200_000, 3)), 1.0);
         for share in [
             limited(&|on| on.note_free(1_501)),
             limited(&|on| commits(on, 100, 4_096, 10)),
             limited(&|on| {
-                [(100, 2), (9, 1)]
+                [(100, 3), (9, 2)]
                     .into_iter()
                     .for_each(|(count, millis)| commits(on, count, 200_000, millis))
             }),
         ] {
-            assert!((0.08..0.09).contains(&share), "{share}");
+            assert!((0.02..0.03).contains(&share), "{share}");
         }
     }
 

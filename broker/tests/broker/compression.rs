@@ -30,7 +30,7 @@ async fn fill(scene: &Scene) -> u64 {
     let mut count = 0;
     while scene.fs.used() < DISK {
         scene.publish_all((count + 1..=count + 50).map(job).collect()).await;
-        scene.clock.advance(Duration::from_millis(100));
+        scene.clock.advance(Duration::from_millis(200));
         count += 50;
     }
     scene.fs.set_capacity(Some(scene.fs.used()));
