@@ -125,6 +125,14 @@ class Shares(Memory):
             self.assertEqual((responses[-1].status, json.loads(responses[-1].body).get("reason")), (429, "memory"))
             self.assertIn(b"no memory for another token", responses[-1].body)
 
+    def test_a_fanout_whose_copies_exceed_the_limit_together_is_confirmed(self):
+        channel, queues = self.channel(blocked_connection_timeout=60), [f"copy-{nth}" for nth in range(40)]
+        for queue in queues:
+            channel.queue_declare(queue, durable=True)
+            channel.queue_bind(queue, "amq.fanout")
+        channel.basic_publish("amq.fanout", "", bytes(1_000_000))
+        self.assertEqual([self.counts(queue)["ready"] for queue in queues], [1] * 40)
+
 
 class Start(Memory):
     limit = "1GiB"

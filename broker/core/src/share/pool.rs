@@ -17,7 +17,7 @@ const ASK_EVERY: Duration = Duration::from_millis(25);
 /// How an amount counts that is above a tenant's share. Everything fits in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Oversize {
-    /// Nothing counts as more than an eighth of the pool.
+    /// Nothing counts as more than an eighth of the pool, or in the account as more than an eighth of the memory limit.
     Capped,
     /// A tenant that holds nothing takes it at once, as its whole share.
     Admitted,
@@ -152,11 +152,14 @@ impl Pool {
         }
     }
 
-    fn add(&self, state: &mut State, taken: &mut Taken, amount: u64) -> bool {
+    fn add(&self, state: &mut State, taken: &mut Taken, mut amount: u64) -> bool {
         let Some(counted) = self.counted(state, &taken.tenant, taken.counted, amount) else {
             return false;
         };
         if let Some((account, purpose)) = &self.account {
+            if self.oversize == Oversize::Capped {
+                amount = amount.min(account.limit() / 8);
+            }
             let held = (self.total - state.free, account.charged(*purpose));
             if !account.balance_for_new_pages().admits_body(*purpose, held, amount) {
                 return false;
