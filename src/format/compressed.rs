@@ -3,7 +3,7 @@
 //! Such a record stores its headers and payload together as its payload: their first bytes as they are, their two lengths, and the rest
 //! as one block of LZ4. Its stored headers only fill space, after a repair.
 
-use super::record::{RecordError, RecordHeader};
+use super::record::{RecordError, RecordHeader, record_len};
 use super::{BLOCK_LEN, Key, put, u16_at, u32_at};
 use lz4_flex::block;
 
@@ -124,6 +124,15 @@ pub(crate) fn put_front(
 #[must_use]
 pub fn plain_lens(stored: &[u8; BLOCK_AT]) -> (usize, usize) {
     (u16_at(stored, FRONT_LEN).into(), u32_at(stored, FRONT_LEN + 2) as usize)
+}
+
+/// How much longer a record with this stored payload would be if it were plain.
+#[must_use]
+pub fn saved(header: &RecordHeader, stored: &[u8]) -> u64 {
+    let lens = stored.first_chunk().filter(|_| header.flags != PLAIN).map(plain_lens);
+    lens.map_or(0, |(headers, payload)| {
+        record_len(headers, payload).saturating_sub(header.record_len())
+    })
 }
 
 /// Gives a record's headers and payload as they were appended. The caller has checked the stored ones against their checksum.

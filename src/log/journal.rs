@@ -143,13 +143,22 @@ pub(super) struct NewEntry<'a> {
     pub(super) tag: Tag,
     pub(super) offset: Offset,
     pub(super) record: JournalRecord,
+    /// Whether its log is known to compress.
+    pub(super) compresses: bool,
 }
 
 impl<'a> NewEntry<'a> {
     /// An entry without a record. It is written twice, so that damage to the journal's last entry does not undo it.
     pub(super) fn marks(kind: Kind, name: &'a LogName, tag: Tag, offset: Offset) -> [Self; 2] {
         let record = JournalRecord::lost(Position::default());
-        [record.clone(), record].map(|record| Self { kind, name, tag, offset, record })
+        [record.clone(), record].map(|record| Self {
+            kind,
+            name,
+            tag,
+            offset,
+            record,
+            compresses: false,
+        })
     }
 }
 
@@ -405,7 +414,9 @@ impl Journal {
         let (mut headers, mut last_label) = std::mem::take(&mut journal.entries.buffers);
         last_label.clone_from(&journal.entries.last_label);
         let (mut ends, count) = (Few::with_capacity(entries.len()), entries.len());
-        for (nth, NewEntry { kind, name, tag, offset, record }) in entries.iter_mut().enumerate() {
+        for (nth, NewEntry { kind, name, tag, offset, record, .. }) in
+            entries.iter_mut().enumerate()
+        {
             let (continues, is_continued) = (nth > 0, nth + 1 < count);
             let label = Label {
                 kind: *kind,
@@ -439,7 +450,8 @@ impl Journal {
             Few::from_iter(entries.iter().map(|entry| entry.record.millis)),
         );
         let terms = Terms { first: None, millis: &millis };
-        let batch = Batch::check(&records, terms, self.log.ladder().room_max())?;
+        let mut batch = Batch::check(&records, terms, self.log.ladder().room_max())?;
+        batch.stays_plain = !entries.iter().all(|entry| entry.compresses);
         if batch.total > WINDOW {
             return Err(AppendError::BatchTooLarge { len: batch.total, max: WINDOW });
         }

@@ -405,7 +405,14 @@ impl Journal {
             let mut entries =
                 Vec::from_iter(log.records.from(Offset::ZERO).map(|(offset, record)| {
                     let kind = if record.body.is_some() { Kind::Record } else { Kind::Lost };
-                    NewEntry { kind, name, tag: log.records.tag, offset, record: record.clone() }
+                    NewEntry {
+                        kind,
+                        name,
+                        tag: log.records.tag,
+                        offset,
+                        record: record.clone(),
+                        compresses: false,
+                    }
                 }));
             if let Some(head) = log.records.head_beyond(Offset::ZERO)
                 && !planted::is(Fault::HeadNotMoved)

@@ -263,7 +263,8 @@ impl Shared {
                 corrected: None,
             };
             let (name, tag, offset) = (&self.name, Tag::of(id), Offset(offset));
-            entries.push(NewEntry { kind: Kind::Record, name, tag, offset, record });
+            let compresses = self.compresses.load(Relaxed);
+            entries.push(NewEntry { kind: Kind::Record, name, tag, offset, record, compresses });
         }
         Ok(())
     }

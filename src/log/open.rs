@@ -19,6 +19,7 @@ use crate::permit::Gate;
 use crate::recovery::{
     self, Context, NotSynced, RecoverError, Recovered, RecoveryReport, SegmentInfo, Tail,
 };
+use crate::segment::usage::record_bytes;
 use crate::segment::{Files, SegmentSource, dictionary, examine};
 use crate::types::{LogId, Offset, WriteClass};
 use std::collections::VecDeque;
@@ -263,8 +264,9 @@ fn segment(shared: &Shared, log: LogId, info: SegmentInfo, end: Option<u64>) -> 
                 if end > RECORDS_POSITION
                     && let Some(found) = dictionary::read(&read_at, key)?
                 {
-                    (summary.dictionary, summary.saved) =
-                        (Some(found), dictionary::saved(&read_at, key));
+                    summary.dictionary = Some(found);
+                    summary.saved =
+                        record_bytes(&*shared.fs, &info.path, None).map_or(0, |(_, saved)| saved);
                 }
                 Ok(file.owns_blocks())
             });
@@ -290,7 +292,7 @@ fn segment(shared: &Shared, log: LogId, info: SegmentInfo, end: Option<u64>) -> 
         len: len.into(),
         lacks_blocks,
         origin: info.origin,
-        created_millis: 0,
+        created_millis: info.created_millis,
         failed: AtomicBool::new(info.failed),
         committed: AtomicBool::new(true),
         durable: AtomicU64::new(end.unwrap_or(len.max(RECORDS_POSITION))),

@@ -19,7 +19,7 @@ pub(super) struct Summary {
     pub(super) record_bytes: Option<(u64, u64)>,
     /// It never changes once it is set. It is dropped when the next file is durable, and readers then find it in the file.
     pub(super) dictionary: Option<Arc<Dictionary>>,
-    /// What compression has saved in its durable records. After a crash it lacks those behind the checkpoint.
+    /// What compression has saved in its durable records.
     pub(super) saved: u64,
     /// The end of its records was looked for.
     pub(super) is_measured: bool,

@@ -79,6 +79,8 @@ pub(super) struct Batch<'a> {
     /// Bytes of all but the last: where the last one starts.
     before_last: u64,
     pub(super) total: u64,
+    /// Its records are entries of the journal for logs that do not compress.
+    pub(super) stays_plain: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -106,7 +108,7 @@ impl<'a> Batch<'a> {
         if before_last > WINDOW {
             return Err(AppendError::BatchTooLarge { len: before_last, max: WINDOW });
         }
-        Ok(Self { terms, records, before_last, total })
+        Ok(Self { terms, records, before_last, total, stays_plain: false })
     }
 
     /// Length of each record with header and padding.
@@ -434,7 +436,7 @@ impl Shared {
         let first = state.next;
         let mut buffers = self.reserve_buffers(state, batch)?;
         permit.map(Permit::use_up).transpose()?;
-        if !state.compressor.skips(batch.total) {
+        if !batch.stays_plain && !state.compressor.skips(batch.total) {
             buffers.scratch = self.scratch_for(state, batch);
         }
         let mut times = batch.terms.millis.iter();

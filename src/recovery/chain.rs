@@ -68,6 +68,7 @@ mod tests {
             class: SizeClass::Tiny,
             capacity: RECORDS_POSITION + 32 * 100,
             origin,
+            created_millis: 0,
             path: "x".into(),
             failed: false,
         }

@@ -90,6 +90,8 @@ pub struct SegmentInfo {
     pub capacity: u64,
     /// How the segment came to be.
     pub origin: Origin,
+    /// When this use of the file began, Unix milliseconds.
+    pub created_millis: u64,
     /// The file.
     pub path: PathBuf,
     /// A write or sync of the file has failed: when it is given up it is deleted, not reused.
@@ -108,6 +110,7 @@ impl SegmentInfo {
             class: header.class,
             capacity: header.capacity,
             origin: in_use.origin,
+            created_millis: header.created_millis,
             path: path.to_path_buf(),
             failed: false,
         }

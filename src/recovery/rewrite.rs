@@ -70,7 +70,7 @@ pub(super) fn make_durable(
     let key = Key::new(log, segment.generation, segment.base);
     let found =
         dictionary::read(&read_at, key)?.filter(|_| !planted::is(Fault::DictionaryNotWrittenAgain));
-    let slot = found.map(|found| found.encode(key, dictionary::saved(&read_at, key)));
+    let slot = found.map(|found| found.encode(key, dictionary::saved(&read_at, key).unwrap_or(0)));
     let mut block = header.encode();
     if let Some(slot) = &slot {
         block[SLOT_AT..].copy_from_slice(slot);

@@ -36,9 +36,9 @@ pub(crate) fn read(read_at: &impl ReadAt, key: Key) -> io::Result<Option<Arc<Dic
     Ok(found.map(|(dictionary, _)| dictionary.into()))
 }
 
-/// What compression has saved in the records before the file's checkpoint.
-pub(crate) fn saved(read_at: &impl ReadAt, key: Key) -> u64 {
-    read_copy(read_at, key, POSITIONS[1]).unwrap_or_default().map_or(0, |(_, saved)| saved)
+/// What compression has saved in the records before the file's checkpoint. `None` without that copy of a dictionary.
+pub(crate) fn saved(read_at: &impl ReadAt, key: Key) -> Option<u64> {
+    read_copy(read_at, key, POSITIONS[1]).unwrap_or_default().map(|(_, saved)| saved)
 }
 
 /// Checks that a record with these flags has its dictionary. `known` keeps what was read.

@@ -1,7 +1,8 @@
 //! How much of a segment file its records take.
 
-use super::{Walker, dictionary};
+use super::{Step, Walker, dictionary};
 use crate::format::checkpoint::Checkpoint;
+use crate::format::compressed;
 use crate::format::header::Header;
 use crate::format::{CHECKPOINT_POSITION, Key, RECORDS_POSITION, SECTOR_LEN};
 use crate::fs::FileSystem;
@@ -44,14 +45,24 @@ pub(crate) fn record_bytes(
         .map_or((RECORDS_POSITION, in_use.base), |found| (found.position, found.next));
     let key = Key::new(in_use.log, header.generation, in_use.base);
     let saved = dictionary::saved(&|at, into| file.read_at(at, into), key);
-    let with_saved = |bytes| Some((bytes, by_average(saved, bytes, position - RECORDS_POSITION)));
     // A terabyte of full files has gigabytes behind its checkpoints, which would change the result by less than 2%.
     if let Some(end) = end.filter(|_| len.saturating_sub(position) <= len / 50) {
         let (known, unread) = (position - RECORDS_POSITION, end.0.saturating_sub(next.0));
         let rest = by_average(known, unread, next.0 - in_use.base.0);
-        return with_saved(known + rest.min(len.saturating_sub(position)));
+        let bytes = known + rest.min(len.saturating_sub(position));
+        return Some((bytes, by_average(saved.unwrap_or(0), bytes, known)));
     }
     let mut walker = Walker::new(file, in_use.log, &header, in_use.base, (position, next), len);
-    while end.is_none_or(|end| walker.next_offset() < end) && walker.skip().ok()?.is_ok() {}
-    with_saved(walker.position() - RECORDS_POSITION)
+    let mut all_saved = saved.unwrap_or(0);
+    while end.is_none_or(|end| walker.next_offset() < end) {
+        // Only a body tells its plain length.
+        match saved {
+            None if walker.skip().ok()?.is_ok() => {}
+            Some(_) if let Step::Record(found) = walker.step_stored().ok()? => {
+                all_saved += compressed::saved(&found.header, found.payload)
+            }
+            _ => break,
+        }
+    }
+    Some((walker.position() - RECORDS_POSITION, all_saved))
 }

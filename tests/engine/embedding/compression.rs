@@ -101,8 +101,7 @@ fn similar_records_take_a_fraction_and_every_reader_gets_them_back() {
         );
         let usage = DiskUsage::read(&fs, "/data".as_ref(), 0).unwrap();
         assert!(usage.live * 4 < plain(&all), "{usage:?}");
-        // The crash has cost the count of what was saved behind the last checkpoint.
-        assert!((plain(&all) / 2..=plain(&all)).contains(&usage.live_plain), "{usage:?}");
+        assert!(usage.live_plain.abs_diff(plain(&all)) < plain(&all) / 100, "{usage:?}");
     }
 }
 
@@ -117,6 +116,14 @@ fn tools_show_plain_and_stored_bytes() {
     for usage in [node.disk_usage(0).unwrap(), DiskUsage::read(&fs, "/data".as_ref(), 0).unwrap()] {
         assert_eq!((usage.live, usage.live_plain), sizes);
     }
+}
+
+#[test]
+fn a_header_stays_the_same_when_the_dictionary_is_written_again() {
+    let (fs, ..) = filled(20);
+    let before = fs.durable(FIRST).unwrap();
+    append(&open(&start(&fs), "a"), &jobs(1), 1);
+    assert!(fs.durable(FIRST).unwrap()[..512] == before[..512]);
 }
 
 #[test]
@@ -285,14 +292,23 @@ fn the_offline_repair_keeps_the_dictionary() {
 }
 
 #[test]
-fn the_journal_is_compressed_and_replayed() {
-    let (fs, all) = (SimFileSystem::new(1), jobs(300));
-    let mut options = options();
-    (options.segment_size, options.compress, options.always_journal) = (64 << 20, true, true);
-    let node = on(&fs).options(options).without_threads().open().unwrap();
-    append(&open(&node, "a"), &all, 1);
-    fs.power_cut(&mut NothingPersisted);
-    let journal = inspect::segment(&fs, "/data/journal/00000000000000000000.seg".as_ref(), &|| ());
-    assert!(journal.records.count > 50 && journal.records.bytes * 3 < journal.records.plain_bytes);
-    assert!(payloads(intact(&start(&fs))) == all);
+fn the_journal_is_compressed_for_the_logs_that_are() {
+    for compress in [true, false] {
+        let (fs, all) = (SimFileSystem::new(1), jobs(300));
+        let (mut options, mut of_log) = (options(), LogOptions::default());
+        (options.segment_size, options.compress, options.always_journal) = (64 << 20, true, true);
+        of_log.compress = compress;
+        let node = on(&fs).options(options).without_threads().open().unwrap();
+        append(&node.open_log(&"a".parse().unwrap(), of_log).unwrap(), &all, 1);
+        fs.power_cut(&mut NothingPersisted);
+        let file = "/data/journal/00000000000000000000.seg";
+        let entries = inspect::segment(&fs, file.as_ref(), &|| ()).records;
+        assert!(entries.count > 50);
+        assert!(if compress {
+            entries.bytes * 3 < entries.plain_bytes
+        } else {
+            entries.bytes == entries.plain_bytes
+        });
+        assert!(payloads(intact(&start(&fs))) == all);
+    }
 }
