@@ -213,6 +213,7 @@ tool() { python3 -B "$SCRATCH/tool.py" "$@"; }
 reader selftest "$GOLDEN"
 tool golden "$GOLDEN"
 tool golden_journal "$GOLDEN/journal" | diff "$GOLDEN/journal.txt" -
+reader records "$GOLDEN/compressed" --log jobs --payloads 2>/dev/null | cmp "$GOLDEN/compressed.txt" -
 
 # A recovery's mark is not a reader's business.
 cp "$GOLDEN/worked.seg" "$SCRATCH/marked.seg"

@@ -12,9 +12,8 @@ use std::sync::Arc;
 fn many_writers_who_lack_one_file_take_one() {
     let fs = SimFileSystem::new(1);
     fs.prepare_dir(Path::new("/data")).unwrap();
-    let mut options = NodeOptions::default();
     // Its records are alike, and must take their full length.
-    options.compress = false;
+    let mut options = NodeOptions { compress: false, ..NodeOptions::default() };
     options.limits.pool.prepared = 0;
     let node = Node::builder("/data").options(options).file_system(Arc::new(fs));
     let node = node.without_threads().open().unwrap();

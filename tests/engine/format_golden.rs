@@ -68,6 +68,7 @@ fn every_file_in_the_folder_is_held() {
         .iter()
         .flat_map(|(name, _)| [format!("{name}.seg"), format!("{name}.txt")])
         .chain(["LAYOUT", "journal", "journal.txt", "node", "node.txt"].map(str::to_owned))
+        .chain(["compressed", "compressed.txt"].map(str::to_owned))
         .collect();
     held.sort();
     let mut there: Vec<String> = fs::read_dir(golden(""))
@@ -135,6 +136,19 @@ fn the_data_directory_with_a_journal_has_the_stored_bytes_and_reads_as_before() 
         }
     }
     hold_text("journal.txt", &text);
+}
+
+/// `plimsoll append --small` stored the lines of the text. The file is not built again, because LZ4 may encode the same bytes in other ways.
+#[test]
+fn stored_compressed_records_read_as_they_were_appended() {
+    let dir = golden("compressed/logs/jobs");
+    let view = plimsoll::inspect::LogView::look(Arc::new(OsFileSystem), &dir, true).unwrap();
+    let head = view.head();
+    let mut reader = LogReader::in_view(view, head).unwrap();
+    for line in fs::read_to_string(golden("compressed.txt")).unwrap().lines() {
+        assert_eq!(reader.next().unwrap().unwrap().payload, line.as_bytes());
+    }
+    assert!(reader.next().unwrap().is_none());
 }
 
 /// The hex lines of storage-format.md, `position  up to 16 bytes  meaning`, are those of `worked.seg`.
