@@ -39,6 +39,7 @@ fn a_short_log_takes_little_more_space_than_its_records() {
     let fs = SimFileSystem::new(1);
     fs.prepare_dir(Path::new("/data")).unwrap();
     let node = Node::builder("/data").clock(Arc::new(crate::clock::ManualClock::new(0)));
+    let node = node.options(NodeOptions { compress: false, ..NodeOptions::default() });
     let node = node.file_system(Arc::new(fs)).without_threads().open().unwrap();
     let log = node.open_log(&LogName::new("a").unwrap(), LogOptions::default()).unwrap();
     let sizes = log.shared().sizes;

@@ -43,9 +43,10 @@ pub fn sweep<T>(cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     cases.into_iter().step_by(if all.iter().any(Option::is_some) { 1 } else { 13 })
 }
 
+/// A broker with small files. It does not compress, so a test can fill them with one letter.
 pub fn options(dir: &Path) -> BrokerOptions {
     let mut options = defaults(vec![dir.join("data")]);
-    options.node.segment_size = 1 << 20;
+    (options.node.segment_size, options.node.compress) = (1 << 20, false);
     options
 }
 

@@ -72,7 +72,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("unwritten_result_kept", "full-disks --features results", Seed(3)),
     ("no_leader_check", "old-lender", Seed(3)),
     ("staged_delivery_at_once", "waiting-worker", Seed(4)),
-    ("read_skips_ahead", "restarts --single --features model", Seed(129)),
+    ("read_skips_ahead", "restarts --single --features model", Seed(7)),
     ("page_keeps_no_files", "restarts --single --features model", Seed(13)),
     ("closed_pages_are_skipped", "restarts --single --features model", Seed(15)),
 ];

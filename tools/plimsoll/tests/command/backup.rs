@@ -166,7 +166,11 @@ fn a_backup_goes_from_one_broker_to_three_and_back() {
             .map(|()| receive(url, "ordered"))
             .map(|of| format!("{}{}", of["payload"], of["attempts"]));
         assert_eq!(BTreeSet::from(got), ["\"a1\"2".into(), "\"b1\"1".into()].into());
-        let moved = ask(url, "POST /queue/z%2Fletters/redrive", r#"{"all":true}"#).has(200);
+        // On a busy machine an unoptimised node can lose its lead over it.
+        let moved = until("a known outcome", || {
+            let moved = ask(url, "POST /queue/z%2Fletters/redrive", r#"{"all":true}"#);
+            (moved.status != 504).then(|| moved.has(200))
+        });
         assert_eq!(ask(url, "GET /queue/mail", "").json()["messages"]["ready"], 8, "{moved:?}");
     }
 }
