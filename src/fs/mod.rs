@@ -234,6 +234,30 @@ pub const DIRECT_ALIGN: usize = 4096;
 #[repr(C, align(4096))]
 pub struct Block(pub [u8; DIRECT_ALIGN]);
 
+/// Zeroed memory for direct I/O. A local [`Block`] would not do: Rust 1.95 can compile its function without a part of the prologue.
+#[derive(Debug)]
+pub(crate) struct DirectBytes {
+    memory: Vec<u8>,
+    start: usize,
+}
+
+impl DirectBytes {
+    pub(crate) fn new(len: usize) -> Self {
+        let mut memory = vec![0; DIRECT_ALIGN + len];
+        let start = memory.as_ptr().addr().wrapping_neg() % DIRECT_ALIGN;
+        memory.truncate(start + len);
+        Self { memory, start }
+    }
+
+    pub(crate) fn get(&self) -> &[u8] {
+        &self.memory[self.start..]
+    }
+
+    pub(crate) fn get_mut(&mut self) -> &mut [u8] {
+        &mut self.memory[self.start..]
+    }
+}
+
 /// Bytes that go to one place of a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Write<'a> {

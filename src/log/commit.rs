@@ -7,7 +7,7 @@ use super::state::{Chunk, Segment, State, Status, parity};
 use crate::error::{DiskContext, DiskError, Outcome};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, WINDOW};
-use crate::fs::{File, Write, zeros};
+use crate::fs::{DirectBytes, File, Write, zeros};
 use crate::planted::{self, Fault};
 use crate::segment::{Access, Spare, rename_in};
 use crate::types::Offset;
@@ -53,23 +53,22 @@ impl Failed {
 
 /// What a commit writes before the records' place: the header block, and for a dictionary the checkpoint block too.
 #[derive(Debug)]
-#[repr(C, align(4096))]
-pub(super) struct Front([[u8; BLOCK_LEN]; 2], usize);
+pub(super) struct Front(DirectBytes);
 
 impl Front {
     /// `begins` says whether the file lacks its header.
-    pub(super) fn of(
-        chunk: &Chunk,
-        begins: bool,
-        checkpoint: Option<&Checkpoint>,
-    ) -> Option<Box<Self>> {
+    pub(super) fn of(chunk: &Chunk, begins: bool, checkpoint: Option<&Checkpoint>) -> Option<Self> {
         let (segment, blocks) = (&chunk.segment, 1 + usize::from(chunk.brings_dictionary));
-        let both = || [segment.header_block(), segment.checkpoint_block(checkpoint)];
-        (begins || chunk.brings_dictionary).then(|| Self(both(), blocks).into())
+        (begins || chunk.brings_dictionary).then(|| {
+            let both = [segment.header_block(), segment.checkpoint_block(checkpoint)];
+            let mut bytes = DirectBytes::new(blocks * BLOCK_LEN);
+            bytes.get_mut().copy_from_slice(both[..blocks].as_flattened());
+            Self(bytes)
+        })
     }
 
     pub(super) fn write(&self) -> Write<'_> {
-        Write { position: 0, bytes: self.0[..self.1].as_flattened() }
+        Write { position: 0, bytes: self.0.get() }
     }
 }
 
@@ -306,7 +305,7 @@ impl Shared {
         // takes for leftovers behind a spare header.
         let header = begins && !planted::is(Fault::FirstCommitWithoutHeader);
         let front = Front::of(&job.chunk, header, job.checkpoint.as_ref());
-        let front = front.as_deref().map(Front::write);
+        let front = front.as_ref().map(Front::write);
         let ahead = if job.is_small { zeros_behind(&job.chunk, &*file) } else { 0..0 };
         job.bytes = (job.chunk.buffer.len() + front.map_or(0, |front| front.bytes.len())) as u64
             + (ahead.end - ahead.start);

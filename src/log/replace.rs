@@ -28,7 +28,7 @@ impl Shared {
         let segment = &chunk.segment;
         let front = Front::of(chunk, true, None);
         let data = Write { position: chunk.start, bytes: chunk.buffer.bytes() };
-        let writes = Vec::from_iter(front.as_deref().map(Front::write).into_iter().chain([data]));
+        let writes = Vec::from_iter(front.as_ref().map(Front::write).into_iter().chain([data]));
         if let Err(error) = spare.file.write_and_sync(&writes) {
             self.delete_spare(&spare.path);
             return Err(Failed::untouched(DiskError::new("write and sync", &spare.path, error)));

@@ -5,7 +5,7 @@
 //! unit access, and no commit of a journal. Elsewhere a sync follows the write.
 
 use super::{OsFile, dsync, open_fd, refuse_irregular, retry};
-use crate::fs::{Block, DIRECT_ALIGN, File, Write};
+use crate::fs::{DIRECT_ALIGN, DirectBytes, File, Write};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
@@ -56,8 +56,8 @@ fn takes_blocks(file: &OsFile) -> bool {
         None if fstatfs(&file.0).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC) => false,
         // Neither Linux before 6.1 nor btrfs tells. A block that is read is aligned as one that is written.
         None => {
-            let mut block = Block([0; DIRECT_ALIGN]);
-            file.read_raw(0, &mut block.0).is_ok()
+            let mut block = DirectBytes::new(DIRECT_ALIGN);
+            file.read_raw(0, block.get_mut()).is_ok()
         }
     }
 }

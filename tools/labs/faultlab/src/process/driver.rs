@@ -23,6 +23,8 @@ pub fn options() -> NodeOptions {
     let mut options = NodeOptions::default();
     options.segment_size = 256 << 10;
     options.committers = 2;
+    // The checker looks for each record in a trace of the writes.
+    options.compress = false;
     // A mistake is made in the thread that it is planted in.
     options.recovery_threads = if planted().is_some() { 1 } else { 4 };
     options.idle_checkpoint = Duration::from_millis(300);
