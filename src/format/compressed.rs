@@ -25,7 +25,7 @@ pub const PLAIN_MAX: usize = 2 << 20;
 pub const SLOT_AT: usize = 2048;
 /// The space for it.
 pub const SLOT_LEN: usize = BLOCK_LEN - SLOT_AT;
-// Fields of the slot. It begins with four zero bytes, which end the sparse index.
+// Fields of the slot. It begins with four zero bytes.
 const SAVED_AT: usize = 4;
 const CRC_AT: usize = 8;
 const BYTES_AT: usize = 12;
