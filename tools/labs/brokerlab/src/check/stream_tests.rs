@@ -127,7 +127,9 @@ fn a_stream_that_ends_explains_as_many_out_of_turn_as_it_had_credit() {
 fn a_failed_receive_explains_as_many_as_it_asked_for_and_only_in_a_cluster() {
     for (is_cluster, max, breaches) in [(true, 2, 0), (true, 1, 1), (false, 2, 2)] {
         let mut story = Story::new();
-        story.0.is_cluster = is_cluster;
+        if is_cluster {
+            story.0.expect_cluster();
+        }
         let (asked, stream) = (story.0.asking(0, story.0.now_ms), story.open(3));
         story.bring(stream, &[2, 0, 1]).step().receive_failed(asked, max);
         story.0.finish_streams();

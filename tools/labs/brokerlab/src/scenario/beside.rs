@@ -81,8 +81,8 @@ async fn drain(mut client: Client, count: u64) -> anyhow::Result<()> {
             return Ok(());
         }
         for one in &got {
-            let number: u64 =
-                std::str::from_utf8(one.payload.get(..16).unwrap_or_default())?.parse()?;
+            let number = crate::content::slot_of(0, &one.payload);
+            let number = number.ok_or_else(|| anyhow::anyhow!("a payload has changed"))?;
             let next = &mut next[usize::try_from(number % PUBLISHERS)?];
             ensure!(one.payload == payload(*next, SIZE), "message {number} came for {next}");
             *next += PUBLISHERS;

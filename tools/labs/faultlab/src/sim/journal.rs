@@ -6,7 +6,7 @@ use super::random::Random;
 use super::scripts::{empty, failed_sync};
 use super::spares::records_in;
 use super::world::{DATA, SIZES, Staged, World, options};
-use plimsoll::error::{OpenError, Outcome, Stopped};
+use plimsoll::error::{Outcome, ReadError};
 use plimsoll::fs::sim::{Fault, OpKind, Reached, What};
 use plimsoll::{AtomicCommit, LogOptions, NewRecord, WriteClass};
 use std::path::{Path, PathBuf};
@@ -327,7 +327,7 @@ fn go_on_beside_a_broken_log(mut world: World, failing: OpKind) {
     super::explore::settle(&mut world);
 }
 
-/// A flipped bit in an entry is reported, and costs its log that record alone.
+/// A flipped bit in an entry is reported, and costs its log that record alone. One in the 32 bytes of its header is corrected.
 pub fn a_flipped_bit_costs_one_record() {
     let mut base = journaled();
     begin(&mut base);
@@ -351,13 +351,15 @@ pub fn a_flipped_bit_costs_one_record() {
             world.start();
             let is_damaged = |log: &&str| {
                 let opened = world.node().open_log(&log.parse().unwrap(), LogOptions::default());
-                match opened.map(|log| log.stopped()) {
-                    Ok(None) => false,
-                    Ok(Some(Stopped::Damaged(_))) | Err(OpenError::Damaged(_)) => true,
-                    other => panic!("{other:?}"),
+                let opened = opened.unwrap();
+                let mut reader = opened.read_from(opened.head()).unwrap();
+                match std::iter::from_fn(|| reader.next().transpose()).find_map(Result::err) {
+                    None => false,
+                    Some(ReadError::Damaged(_)) => true,
+                    Some(other) => panic!("{other:?}"),
                 }
             };
-            assert_eq!(["a", "b"].into_iter().filter(is_damaged).count(), 1, "I4: byte {position}");
+            let reported = ["a", "b"].into_iter().filter(is_damaged).count();
             world.close();
             plimsoll::repair::repair(&world.fs.process(), &*world.clock, Path::new(DATA), None)
                 .unwrap();
@@ -372,7 +374,8 @@ pub fn a_flipped_bit_costs_one_record() {
                 };
                 whole.iter().filter(is_lost).count()
             });
-            assert_eq!(lost.sum::<usize>(), 1, "byte {position}");
+            let costs = usize::from(position - start >= 32);
+            assert_eq!((reported, lost.sum::<usize>()), (costs, costs), "I4: byte {position}");
         }
     }
 }

@@ -153,6 +153,8 @@ pub fn a_limit_of_all_the_memory_there_is_counts() {
 fn node(fs: &SimFileSystem, clock: &Arc<ManualClock>) -> Node {
     let mut options = NodeOptions::default();
     (options.limits.pool.kept_back, options.limits.pool.prepared) = (Size(0), 0);
+    // The checks fill files with one byte.
+    options.compress = false;
     Node::builder("/data")
         .data_dir("/other")
         .options(options)
@@ -236,7 +238,7 @@ pub fn spares_go_before_publishes_are_refused() {
 pub fn nodes_on_one_device_keep_within_its_budget() {
     let (fs, clock) = machine();
     let (shared, mut options) = (SpareBudget::default(), NodeOptions::default());
-    options.segment_size = MIB;
+    (options.segment_size, options.compress) = (MIB, false);
     options.limits.pool.budget = Fraction::percent(10);
     (options.limits.pool.kept_back, options.limits.pool.prepared) = (Size(MIB), 0);
     let nodes = ["/data", "/other"].map(|dir| {
