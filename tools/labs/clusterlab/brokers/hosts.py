@@ -105,7 +105,9 @@ class Host:
             taken = os.fstat(filler.fileno()).st_size
             wanted = 0 if size is None else taken + shutil.disk_usage(self.dir).free - size
             if wanted > taken:
-                os.posix_fallocate(filler.fileno(), 0, wanted)
+                # XFS may refuse one large call, though it has the space.
+                for start in range(taken, wanted, 64 << 20):
+                    os.posix_fallocate(filler.fileno(), start, min(64 << 20, wanted - start))
             else:
                 filler.truncate(max(wanted, 0))
 
