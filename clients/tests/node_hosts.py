@@ -4,8 +4,10 @@ import json
 import os
 import signal
 import subprocess
+import tempfile
+from pathlib import Path
 
-from case import DRIVER
+from case import DRIVER, ROOT
 from node_workers import PROGRAMS, NodeCase, is_running
 from testkit import until
 
@@ -82,6 +84,19 @@ class Hosts(NodeCase):
         """).event()
         send, process = f"send {self.queue}", f"process {self.queue}"
         self.assertEqual(spans[:4], [[send, "request", 0], ["request", None, 0], ["query", process, 0], [process, send, 2]])
+
+    def test_the_rows_of_the_outbox(self):
+        if not (programs := max((one.parent for one in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)):
+            self.skipTest("no PostgreSQL")
+        folder = self.enterContext(tempfile.TemporaryDirectory(dir="/tmp"))
+        os.chmod(folder, 0o777)
+        how = {"cwd": folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "user": None if os.geteuid() else "nobody"}
+        subprocess.run([programs / "initdb", "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync"], check=True, **how)
+        server = self.enterContext(subprocess.Popen([programs / "postgres", "-D", "data", "-h", "", "-k", folder, "-F"], **how))
+        self.addCleanup(server.send_signal, signal.SIGINT)
+        until(lambda: not subprocess.run([programs / "pg_isready", "-h", folder], **how).returncode)
+        self.environment |= {"PGHOST": folder, "PGUSER": "postgres", "SCHEMA": str(ROOT / "tools/plimsoll/src/relay/schema.sql")}
+        self.run_tests("outbox.mjs")
 
     def test_the_fakes_due_times_are_the_brokers(self):
         program = self.script(f"""

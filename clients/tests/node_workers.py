@@ -31,14 +31,17 @@ class NodeCase(Case):
     def enqueue(self, *names):
         return [self.add(payload="null", job=name) for name in names]
 
+    def run_tests(self, name):
+        tests = self.file((SOURCES / name).read_text(), ".mjs")
+        self.assertPasses(self.program("--test-reporter=tap", "--test-reporter-destination=stderr", tests))
+
     def assertPasses(self, program):
         self.assertEqual(program.exit_code(), 0, program.log())
 
 
 class Workers(NodeCase):
     def test_the_library_on_its_fake(self):
-        tests = self.file((SOURCES / "library.mjs").read_text(), ".mjs")
-        self.assertPasses(self.program("--test-reporter=tap", "--test-reporter-destination=stderr", tests))
+        self.run_tests("library.mjs")
 
     def test_a_crash_fails_only_its_job_and_a_stop_reaches_the_others(self):
         self.ask("PATCH", max_attempts=1)

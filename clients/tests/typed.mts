@@ -1,6 +1,6 @@
 // Never run: `tsc --strict` checks it against the installed package.
 
-import { Client, Hold, PlimsollError, Reject } from 'plimsoll-client'
+import { Client, Hold, outbox, PlimsollError, Reject } from 'plimsoll-client'
 import type { ClientOptions, DeadLetter, Handler, KeyPart, Limit, Message, Published, PublishOptions } from 'plimsoll-client'
 import type { Enqueued, Job, Queue, QueueSettings, Throttle, Worker, WorkerOptions } from 'plimsoll-client'
 import { FakeBroker } from 'plimsoll-client/testing'
@@ -61,6 +61,16 @@ export async function groupsKeepTheirTypes(): Promise<string> {
   part.call('text')
   await (await part.enqueueAll([1]))[0].cancel({ running: true })
   return (await part.enqueueAll([1, last.call().after([])], { then: last.call() })).result()
+}
+
+export async function theOutboxKeepsTypes(database: { query(text: string, values?: unknown[]): Promise<{ rows: unknown[] }> }) {
+  const jobs = new Client().jobQueue('a')
+  const add = jobs.job('add', (x: number) => x)
+  // @ts-expect-error The data has another type.
+  await outbox(add, database).enqueue('text')
+  await outbox(add, database).enqueueAll([1], { then: add.call(2) })
+  await outbox(jobs, database).enqueue('add', 1, { unique: true })
+  await outbox(new Client().queue('a'), database).publishJson(1)
 }
 
 export async function namedTypesHaveAllCalls(job: Job<number, number>): Promise<unknown[]> {

@@ -3,9 +3,10 @@
 import { randomUUID } from 'node:crypto'
 import { ITEMS_MAX } from './batch.js'
 import { copied, PlimsollError, Postponed } from './errors.js'
+import type { GroupOptions, Job } from './jobs.js'
 import { COUNTS_HEADER, type Delivery, type Message } from './message.js'
 import type { Operations } from './operations.js'
-import type { Line, Published } from './options.js'
+import { type Line, type Published, refuseSharedKey } from './options.js'
 import { claimGroupName, content, digest, handled, isFirstUse, isRetried, origin } from './repeats.js'
 import { isTemporary } from './retry.js'
 
@@ -18,6 +19,14 @@ interface Step {
   queue: string
   line: Line
   members?: Step[]
+}
+
+/** A message in the outbox. */
+export interface Row {
+  line: Line
+  /** Only a last step has one, by which its members name it. */
+  key?: string
+  memberOf?: string
 }
 
 let stepOf: (call: Call) => Step
@@ -52,14 +61,36 @@ export class Call<Result = unknown> {
   }
 }
 
+/** Reads the arguments of `enqueueAll`. Returns a group's last step, or else the jobs. */
+export function gather(job: Job<unknown, unknown>, items: Iterable<unknown>, given: Partial<GroupOptions>): Call | Line[] {
+  const { then, group, atomic, ...options } = given
+  refuseSharedKey(options)
+  if (then === undefined && group === undefined && !atomic) return [...items].map((data) => stepOf(job.call(data, options)).line)
+  if (!(then instanceof Call)) throw new TypeError('a group needs what job.call() returns as then')
+  return then.after([...items].map((one) => (one instanceof Call ? one : job.call(one, options))))
+}
+
+/** A transaction stores the whole group or nothing, so the rules for retried jobs do not apply. */
+export function groupRows(queue: string, call: Call, { group: name = randomUUID(), atomic }: Partial<GroupOptions>): Row[] {
+  const [last, rows] = [stepOf(call), [] as Row[]]
+  const add = (step: Step, group: object, index?: number, memberOf?: string) => {
+    const key = step.members && randomUUID()
+    // The relay puts the id of the last step before the index.
+    rows.push({ line: marked(step, group, index?.toString(), atomic), key, memberOf })
+    step.members?.forEach((member, at) => add(member, { name: `member ${key}:${at}` }, at, key))
+  }
+  const check = toCheck(digest([name, content(last.line), digestMembers(call, queue)]))
+  add(last, { name, check, origin: atomic ? randomUUID() : undefined })
+  return rows
+}
+
 /** Resolves to the last step. `job` is the one whose `enqueueAll` was called. */
 export async function fanOut(queue: Operations, job: string, call: Call, group?: string, atomic = false): Promise<Published> {
   const [step, attempt] = [stepOf(call), handled.getStore()]
-  const [parent, below] = [attempt?.message, survey(step, queue.name)]
-  const members = below.length > 0 ? digest([queue.name, call.name, below]) : undefined
+  const [parent, members] = [attempt?.message, digestMembers(call, queue.name)]
   const claimed = attempt && group === undefined ? claimGroupName(attempt, queue.name, [job, content(step.line)], members) : undefined
   const name = group ?? claimed?.name ?? randomUUID()
-  const check = parseInt((claimed?.check ?? digest([name, content(step.line), members])).slice(0, 8), 16)
+  const check = toCheck(claimed?.check ?? digest([name, content(step.line), members]))
   const warn = (text: string) => queue.transport.log(`job ${parent?.id} ${text}`)
   // The name must outlast the group, as long as the job that makes it may be retried.
   const kept = parent && { origin: origin(parent), ...(parent.queue === queue.name ? { parent: parent.id } : { keep: true }) }
@@ -107,9 +138,13 @@ async function keepFirstId(own: Operations, { id, firstId, headers }: Message): 
   }
 }
 
-/** Refuses what cannot be in a group, before anything is stored. Describes each member. */
-function survey(last: Step, name: string): string[] {
-  const steps = [last]
+function toCheck(hex: string): number {
+  return parseInt(hex.slice(0, 8), 16)
+}
+
+/** Also refuses what cannot be in a group, before anything is stored. */
+function digestMembers(last: Call, name: string): string | undefined {
+  const steps = [stepOf(last)]
   for (const { queue, line, members = [] } of steps) {
     if (queue !== name) {
       throw new TypeError(`all jobs of a group must belong to one queue, not to ${JSON.stringify(name)} and ${JSON.stringify(queue)}`)
@@ -117,7 +152,8 @@ function survey(last: Step, name: string): string[] {
     if (line.isUnique) throw new TypeError('a unique job cannot be in a group')
     for (const member of members) steps.push(member)
   }
-  return steps.slice(1).map(({ line, members = [] }) => `${members.length} ${content(line)}`)
+  const below = steps.slice(1).map(({ line, members = [] }) => `${members.length} ${content(line)}`)
+  return below.length > 0 ? digest([name, last.name, below]) : undefined
 }
 
 /** Depth first, one last step at a time, so that only the latest one can lack members. */
@@ -165,5 +201,5 @@ function marked({ line, members }: Step, group: object, member?: string, atomic 
     const text = JSON.stringify({ ...fields, ...held, headers: { ...fields.headers, ...marks }, idempotency_key: key })
     return { ...changed, text, key: key ?? changed.key }
   }
-  return { ...line, afterHooks, role: member ? 'member' : 'last step' }
+  return { ...line, afterHooks, isKeyGiven: false, role: member ? 'member' : 'last step' }
 }

@@ -10,7 +10,7 @@ export interface Outgoing {
   headers: Record<string, string>
 }
 
-/** Runs in the caller's context. `next` resolves when the message is stored. */
+/** Runs in the caller's context. `next` resolves when the message is stored; for the outbox it does before that, with an empty id. */
 export type EnqueueHook = (message: Outgoing, next: () => Promise<Published>) => Promise<Published | void> | void
 
 /** Runs in the job's context. `next` gives the handler's result or error, which stands if the hook returns undefined. */

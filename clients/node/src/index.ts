@@ -8,6 +8,8 @@ export type { EnqueueHook, FailureHook, JobHook, Outgoing, WorkerHook } from './
 export type { Enqueued, GroupOptions, Job, JobQueue, JobQueueOptions } from './jobs.js'
 export type { DeadLetter, GroupCounts, Message } from './message.js'
 export type { Payload, Published, PublishOptions, QueueSettings } from './options.js'
+export { outbox } from './outbox.js'
+export type { Database, JobOutbox, JobQueueOutbox, QueueOutbox } from './outbox.js'
 export { NotReady, Pacer } from './pacer.js'
 export type { DeadGroup, DeadMessage, FoundMessage, MessageStatus, Queue, QueueStatus, SearchOptions } from './queue.js'
 export type { KeyPart, Limit, Throttle } from './throttle.js'

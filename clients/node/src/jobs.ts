@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto'
 import type { Plan } from './consumer.js'
 import { put, type ScheduledJob, type ScheduleOptions, type ScheduleStatus, sync } from './cron.js'
 import { Reject, refuseUnknown } from './errors.js'
-import { Call, fanOut } from './groups.js'
+import { Call, fanOut, gather } from './groups.js'
 import { checkRoute, type Route, UnknownJob } from './handler.js'
 import type { FailureHook } from './hooks.js'
 import type { Message } from './message.js'
@@ -15,10 +15,10 @@ import {
   type Published,
   type PublishOptions,
   type QueueSettings,
-  refuseSharedKey,
   UNIQUE_HEADER,
   writeJsonLine,
 } from './options.js'
+import { sources } from './outbox.js'
 import { type MessageStatus, Queue } from './queue.js'
 import { canonical, publishBulk } from './repeats.js'
 import type { Throttle } from './throttle.js'
@@ -112,6 +112,7 @@ export class JobQueue extends Queue {
     super(operations)
     this.#operations = operations
     this.#throttles = throttles
+    this.#openToOutbox(this)
   }
 
   /**
@@ -140,12 +141,15 @@ export class JobQueue extends Queue {
       const said = `the uniqueKey of queue ${JSON.stringify(this.name)} lacks the header "job", so one job can be a repeat of another`
       this.#operations.transport.log(said)
     }
-    return {
+    const enqueueAll = (items: Iterable<Data>, options?: GroupOptions) => this.#enqueueAll(job, items, options)
+    const job: Job<Data, Awaited<Result>> = {
       name,
       enqueue: (data, options) => this.enqueue(name, data, options),
-      call: (data, options = {}) => this.#call(name, data, options),
-      enqueueAll: this.#enqueueAll.bind(this, name) as Job<Data, Awaited<Result>>['enqueueAll'],
+      call: (data, options = {}) => new Call(name, { queue: this.name, line: this.#write(name, data, options) }),
+      enqueueAll: enqueueAll as Job<Data, Awaited<Result>>['enqueueAll'],
     }
+    this.#openToOutbox(job)
+    return job
   }
 
   /** Sets the function that gets each message without a job's name, such as a webhook. */
@@ -186,23 +190,16 @@ export class JobQueue extends Queue {
     if (this.#routes.size === 1) importing.queues?.push((options) => this.#plan(options))
   }
 
-  async #enqueueAll(name: string, items: Iterable<unknown>, given: Partial<GroupOptions> = {}): Promise<unknown> {
-    const { then, group, atomic, ...options } = given
-    refuseSharedKey(options)
-    if (then === undefined && group === undefined && !atomic) {
-      const lines = [...items].map((data) => this.#write(name, data, options))
-      const published = await publishBulk(this.#operations, lines)
-      return published.map((one) => this.#enqueued(name, one))
-    }
-    if (!(then instanceof Call)) throw new TypeError('a group needs what job.call() returns as then')
-    const members = [...items].map((one) => (one instanceof Call ? one : this.#call(name, one, options)))
-    const last = fanOut(this.#operations, name, then.after(members), group, atomic)
-    this.#operations.delayClose([last])
-    return this.#enqueued(then.name, await last)
+  #openToOutbox(target: object): void {
+    sources.set(target, { queue: this.#operations, writeJob: this.#write.bind(this) })
   }
 
-  #call<Result>(name: string, data: unknown, options: PublishOptions): Call<Result> {
-    return new Call(name, { queue: this.name, line: this.#write(name, data, options) })
+  async #enqueueAll(job: Job<unknown, unknown>, items: Iterable<unknown>, options: Partial<GroupOptions> = {}): Promise<unknown> {
+    const all = gather(job, items, options)
+    if (Array.isArray(all)) return (await publishBulk(this.#operations, all)).map((one) => this.#enqueued(job.name, one))
+    const last = fanOut(this.#operations, job.name, all, options.group, options.atomic)
+    this.#operations.delayClose([last])
+    return this.#enqueued(all.name, await last)
   }
 
   #askForUniqueKey(): void {

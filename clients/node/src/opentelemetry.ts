@@ -33,7 +33,8 @@ export function instrument(client: Client, api: Api): void {
   client.aroundEnqueue.unshift((message, next) =>
     inSpan(api, 'send', message, api.context.active(), async (span) => {
       api.propagation.inject(api.context.active(), message.headers)
-      span.setAttribute('messaging.message.id', (await next()).id)
+      const { id } = await next()
+      if (id) span.setAttribute('messaging.message.id', id)
     }),
   )
   client.aroundJob.unshift((message, next) =>

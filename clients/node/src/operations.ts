@@ -125,6 +125,11 @@ export class Operations {
     return Boolean(this.#defaults)
   }
 
+  /** The settings with which it creates the queue. */
+  get declaration(): Fields {
+    return { ...this.#defaults, ...this.settings }
+  }
+
   get hooks(): Hooks {
     return this.#shared.hooks
   }
@@ -140,7 +145,7 @@ export class Operations {
       const request: Request = { method, path: this.path, body: JSON.stringify(fields), resultField, lane: poll ? undefined : 'other' }
       return (await this.send<{ settings: Fields }>(request, {}, poll)).settings
     }
-    const current = await ask('PUT', 'result', { ...this.#defaults, ...this.settings, ...named }).catch(async (conflict) => {
+    const current = await ask('PUT', 'result', { ...this.declaration, ...named }).catch(async (conflict) => {
       // A token that may not change the queue gets 403 for other settings.
       if (!hasCode(conflict, 'QUEUE_EXISTS', 'FORBIDDEN')) throw conflict
       const settings = await ask('GET', 'settings').catch((error) => Promise.reject(isTemporary(error) ? error : conflict))

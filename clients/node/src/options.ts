@@ -80,6 +80,7 @@ export interface Published {
 export interface Line {
   text: string
   key: string
+  isKeyGiven: boolean
   isDelayed: boolean
   /** A job that needs UNIQUE_HEADER in its queue's unique key. */
   isUnique?: boolean
@@ -128,11 +129,17 @@ export function writeLine(payload: Payload, options: PublishOptions): Line {
   // JSON would make control characters six times as long.
   if (typeof payload === 'string' && !/\p{Cc}/u.test(payload)) fields.payload = payload
   else fields.payload_base64 = Buffer.from(payload).toString('base64')
-  return { text: JSON.stringify(fields), key: idempotencyKey, isDelayed: Boolean(fields.delay_ms) }
+  return { text: JSON.stringify(fields), key: idempotencyKey, isKeyGiven: key != null, isDelayed: Boolean(fields.delay_ms) }
 }
 
 export function writeJsonLine(value: unknown, options: PublishOptions): Line {
   return writeLine(toJson(value), { contentType: 'application/json', ...options })
+}
+
+export function writeLines(messages: Iterable<Payload | [Payload, PublishOptions]>, options: PublishOptions): Line[] {
+  if (typeof messages === 'string' || !messages?.[Symbol.iterator]) throw new TypeError('publishAll needs a list of payloads')
+  refuseSharedKey(options)
+  return Array.from(messages, (one) => (Array.isArray(one) ? writeLine(one[0], { ...options, ...one[1] }) : writeLine(one, options)))
 }
 
 export function refuseSharedKey({ key }: PublishOptions): void {

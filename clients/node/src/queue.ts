@@ -14,11 +14,12 @@ import {
   type PublishOptions,
   type QueueSettings,
   readSettings,
-  refuseSharedKey,
   writeJsonLine,
   writeLine,
+  writeLines,
   writeSettings,
 } from './options.js'
+import { sources } from './outbox.js'
 import { camelCase, type Fields } from './values.js'
 import { makePlan, Worker, type WorkerOptions } from './worker.js'
 
@@ -101,6 +102,7 @@ export class Queue {
   constructor(operations: Operations) {
     this.name = operations.name
     this.#operations = operations
+    sources.set(this, { queue: operations })
   }
 
   /** Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter. */
@@ -125,12 +127,7 @@ export class Queue {
 
   /** Publishes payloads, or pairs of a payload and its options. If any fails, it throws that error, with `results` for all. */
   async publishAll(messages: Iterable<Payload | [Payload, PublishOptions]>, options: PublishOptions = {}): Promise<Published[]> {
-    if (typeof messages === 'string' || !messages?.[Symbol.iterator]) throw new TypeError('publishAll needs a list of payloads')
-    refuseSharedKey(options)
-    const lines = Array.from(messages, (one) =>
-      Array.isArray(one) ? writeLine(one[0], { ...options, ...one[1] }) : writeLine(one, options),
-    )
-    return this.#operations.publishAll(lines)
+    return this.#operations.publishAll(writeLines(messages, options))
   }
 
   /** Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT. */

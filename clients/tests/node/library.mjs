@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { createRequire } from 'node:module'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Client, Hold, NotReady, PlimsollError } from 'plimsoll-client'
+import { Client, Hold, NotReady, outbox, PlimsollError } from 'plimsoll-client'
 import { FakeBroker } from 'plimsoll-client/testing'
 
 function setUp(options) {
@@ -14,6 +14,17 @@ function setUp(options) {
   const jobs = client.jobQueue('q')
   return { broker, client, jobs, logged, work: (options) => client.worker([jobs], options).run({ untilEmpty: true }) }
 }
+
+// First, because the other tests leave their fakes installed.
+test('the outbox writes to its database, and under the fake to the queue', async () => {
+  const [{ broker, jobs }, queries] = [setUp(), []]
+  const [job, database] = [jobs.job('a', () => {}), { query: async (_, values) => queries.push(values) }]
+  await outbox(job, database).enqueue(1)
+  assert.deepEqual([(await jobs.status()).depth, queries], [1, []])
+  broker.uninstall()
+  await outbox(job, database).enqueueAll([1, 2], { then: job.call(3) })
+  assert.deepEqual(queries[0][2].map((message) => JSON.parse(message).payload), [...'312'])
+})
 
 test('each job begins in the context of run', async () => {
   const [{ jobs, work }, tenant, seen] = [setUp(), new AsyncLocalStorage(), []]
