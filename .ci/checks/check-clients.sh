@@ -112,6 +112,7 @@ from_python_package() {
     suites asyncio 4 asyncio
     side python-hosts suite threads python_hosts.py
     LONG=$FULL side python-workers suite threads python_command.py python_jobs.py python_django.py
+    side python-outbox suite threads python_outbox.py
     FAKE=1 side python-fake suite threads test_groups.py test_schedules.py test_jobs.py test_life.py test_publish.py test_worker.py
     side python-types "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python typed.py
     join

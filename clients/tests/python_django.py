@@ -1,13 +1,7 @@
 """Django: its connections, its transactions, and its tasks."""
 
-import os
-import signal
-import subprocess
-import tempfile
-from pathlib import Path
-
+from postgres import Postgres
 from python_command import WithCommand, long
-from testkit import until
 
 SITE = """
 import django, os, sys
@@ -160,34 +154,14 @@ class Django(WithCommand):
 
     @long
     def test_no_job_fails_after_a_restart_of_postgresql(self):
-        if not (programs := max((one.parent for one in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)):
-            with open(os.environ.get("SKIPPED", os.devnull), "a") as skipped:
-                print("SKIPPED Django through a restart of PostgreSQL: it is not installed", file=skipped)
-            self.skipTest("no PostgreSQL")
-        folder = tempfile.TemporaryDirectory(dir="/tmp")
-        self.addCleanup(folder.cleanup)
-        os.chmod(folder.name, 0o777)
-        how = {"cwd": folder.name, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "user": None if os.geteuid() else "nobody"}
-        subprocess.run([programs / "initdb", "-D", "data", "-U", "shop", "-A", "trust", "--no-sync"], check=True, **how)
-
-        def start():
-            self.server = subprocess.Popen([programs / "postgres", "-D", "data", "-h", "", "-k", folder.name, "-F"], **how)
-            until(lambda: not subprocess.run([programs / "pg_isready", "-h", folder.name], **how).returncode)
-
-        def stop():
-            self.server.send_signal(signal.SIGINT)
-            self.server.wait()
-
-        self.addCleanup(stop)
-        start()
-        database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "shop", "HOST": folder.name}
+        server = self.closing(Postgres("Django through a restart of its database"))
         kept = {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
         for where in ("--processes=2", "--concurrency=2"):
             for jobs, more in ((PLAIN, {}), (ASYNC, kept), (TASK, kept)):
-                worker = self.command(where, text=SITE % (database | more) + jobs)
+                worker = self.command(where, text=SITE % (server.for_django | more) + jobs)
                 for _ in range(2):
                     for job in [self.jobs.enqueue(f"{self.module.stem}.look" if jobs is TASK else "look") for _ in range(20)]:
                         job.result()
-                    stop(), start()
+                    server.stop(), server.start()
                 worker.process.terminate()
                 self.assertEqual(worker.exit_code(), 0)

@@ -5,6 +5,12 @@ from pathlib import Path
 
 from plimsoll_client import AsyncClient, Client, DeadLetter, Hold, Limit, Message, PlimsollError, Published, Queue, Reject, Throttle, Worker
 from plimsoll_client.django import on_commit
+from plimsoll_client.django import outbox as django_outbox
+from plimsoll_client.outbox import outbox
+
+
+class AsyncSession:
+    async def execute(self, statement: str) -> None: ...
 
 
 def plain_queues(message: Message) -> tuple[object, ...]:
@@ -48,6 +54,11 @@ async def jobs_keep_their_types() -> int:
     blocking.schedule_job("a", add, {"x": webhook(Message("1", b""))}, cron="@daily")
     await waiting.sync_schedules({"a": {"job": fetch, "cron": "@daily"}})
     on_commit(add).enqueue("text")  # type: ignore[arg-type]
+    django_outbox(add).enqueue("text")  # type: ignore[arg-type]
+    outbox(add, object()).enqueue("text")  # type: ignore[arg-type]
+    outbox(blocking, object()).publish_json(1, priority=1)
+    await outbox(add, AsyncSession()).enqueue(1)
+    await outbox(fetch, AsyncSession()).enqueue("text")  # type: ignore[arg-type]
     add.enqueue("text")  # type: ignore[arg-type]
     await fetch.options(priority=1).enqueue(y=1)  # type: ignore[call-arg]
     add.call("text")  # type: ignore[arg-type]

@@ -278,6 +278,11 @@ class FakeQueue:
             fields.update(kept_ms=math.ceil(kept_ms), result=stored.result)
         return fields
 
+    def search(self, text: str) -> list[Fields]:
+        kept = (stored for stored in self._all.values() if stored.id in self._open or (stored.kept_until_ms or 0) > self._now_ms)
+        found = (stored for stored in kept if text in repr(stored.fields if stored.id in self._open else stored.result))
+        return [{**self._summary(stored), "state": self._state(stored) if stored.id in self._open else "finished"} for stored in found]
+
     def dead(self, after: int, limit: int) -> list[Fields]:
         return [self._summary(stored) for stored in self._in_state("dead") if int(stored.id) > after][:limit]
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import uuid
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -13,6 +14,7 @@ from ._operations import Operations, Published
 from ._options import Line
 from ._repeats import GroupName, content, digest, is_first_use, is_retried, origin
 from ._retry import is_temporary
+from ._rows import Row
 from ._values import encode_request, to_json
 from ._waits import warn
 
@@ -38,10 +40,10 @@ class Call:
         return Call(self._queue, self._line, members)
 
 
-class FanOut:
-    """One call of `enqueue_all` with a last step. It is made where the caller runs."""
+class Group:
+    """The messages of one call of `enqueue_all` with a last step."""
 
-    def __init__(self, queue: Operations, job: str, last: Call, name: str | None, atomic: bool, after_commit: bool) -> None:
+    def __init__(self, queue: Operations, last: Call, name: str | None, atomic: bool) -> None:
         calls = [last]
         self._members: dict[int, range] = {}
         """By the place of each last step in `lines`: those of its members."""
@@ -54,18 +56,55 @@ class FanOut:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._atomic, self._after_commit = queue, Running.message(), atomic, after_commit
+        self._queue, self._atomic = queue, atomic
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
-        step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]
-        members = digest([queue.name, last_job, *(f"{len(call._members or ())} {content(call._line)}" for call in calls[1:])])
+        self._step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]
+        self._items = digest([queue.name, last_job, *(f"{len(call._members or ())} {content(call._line)}" for call in calls[1:])])
         self._name = self._key if name is None else name
-        check = digest([self._name, step, members])
+        self._check = int(digest([self._name, self._step, self._items])[:8], 16)
+
+    def rows(self, lines: Sequence[Line]) -> list[Row]:
+        """For the outbox, depth first. Takes `lines` as the hooks have left them."""
+        rows = []
+        pending: list[tuple[int, str | None, str | None]] = [(0, None, None)]
+        while pending:
+            at, outer, index = pending.pop()
+            key, group = None, None
+            if (members := self._members.get(at)) is not None:
+                key = str(uuid.uuid4())
+                group = {"name": f"member {outer}:{index}", "size": len(members)} if outer else self._declaration()
+                pending += [(member, key, str(member - members.start)) for member in reversed(members)]
+            rows.append(Row(self._fields(lines[at], group, index), key, outer))
+        return rows
+
+    def _declaration(self) -> dict[str, Any]:
+        # Only a group with an origin holds its members.
+        return {"name": self._name, "size": len(self._members[0]), "check": self._check, **({"origin": self._key} if self._atomic else {})}
+
+    def _fields(self, line: Line, group: dict[str, Any] | None, member: str | None) -> dict[str, Any]:
+        fields: dict[str, Any] = json.loads(line.data)
+        del fields["idempotency_key"]
+        if group:
+            fields["headers"]["plimsoll-group"] = to_json(group)
+        if member:
+            fields["headers"]["plimsoll-member"] = member
+        if self._atomic and not group and not line.is_delayed:
+            # The broker holds a member with a delay until all members are stored.
+            fields["delay_ms"] = 1
+        return fields
+
+
+class FanOut(Group):
+    """A group on its direct way to the broker. It is made where the caller runs."""
+
+    def __init__(self, queue: Operations, job: str, last: Call, name: str | None, atomic: bool, after_commit: bool) -> None:
+        super().__init__(queue, last, name, atomic)
+        self._parent, self._after_commit = Running.message(), after_commit
         self._default = None
         if self._parent and name is None:
-            self._default = GroupName(self._parent, queue.name, [job, step], members if last._members else None)
-            self._name, check = self._default.name, self._default.check
-        self._check = int(check[:8], 16)
+            self._default = GroupName(self._parent, queue.name, [job, self._step], self._items if last._members else None)
+            self._name, self._check = self._default.name, int(self._default.check[:8], 16)
 
     async def send(self, lines: Sequence[Line]) -> Published:
         """Takes `lines` as the hooks have left them, and returns the last step."""
@@ -113,13 +152,10 @@ class FanOut:
 
     async def _send_last(self, line: Line) -> tuple[Published, bool]:
         """Also says whether an earlier attempt has stored the whole group, with other items."""
-        parent, group = self._parent, {"name": self._name, "size": len(self._members[0]), "check": self._check}
+        parent, group = self._parent, self._declaration()
         if parent:
             # The name must outlast the group, as long as the job may be retried.
             group |= {"origin": origin(parent), **({"parent": parent.id} if parent.queue == self._queue.name else {"keep": True})}
-        elif self._atomic:
-            # Only a group with an origin holds its members.
-            group["origin"] = self._key
         is_own = parent and is_first_use(parent, self._queue.name, self._name, self._check)
         [last] = await self._queue.publish_each([self._marked(line, group, None)], "last step")
         if parent and is_own and isinstance(last, PlimsollError) and last.details.get("complete") is False:
@@ -174,13 +210,5 @@ class FanOut:
         return 0
 
     def _marked(self, line: Line, group: dict[str, Any] | None, member: str | None) -> Line:
-        fields = {**json.loads(line.data), "idempotency_key": self._key}
-        if group:
-            fields["headers"]["plimsoll-group"] = to_json(group)
-        if member:
-            fields["headers"]["plimsoll-member"] = member
-            del fields["idempotency_key"]
-        if self._atomic and not group and not line.is_delayed:
-            # The broker holds a member with a delay until all members are stored.
-            fields["delay_ms"] = 1
-        return Line(encode_request(fields), self._key, line.is_delayed)
+        key = {} if member else {"idempotency_key": self._key}
+        return Line(encode_request({**self._fields(line, group, member), **key}), self._key, line.is_delayed)

@@ -3,15 +3,13 @@
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
-from ._io import wait
 from ._message import Message
 from ._options import Line
 from ._values import encode_request
-from ._waits import block
 
 T = TypeVar("T")
 
@@ -47,39 +45,53 @@ def through(hooks: Sequence[Callable[[T, Next], object]], message: T, last: Next
     return last()
 
 
-class Sending:
-    """One publishing call on its way through the hooks. Its caller gets the broker's answer, whatever they return."""
+def publish_through(hooks: Sequence[EnqueueHook], queue: str, lines: Sequence[Line], publish: Callable[[Sequence[Line]], T]) -> T:
+    """The caller gets what `publish` returns, whatever the hooks return."""
+    if not hooks or not lines:
+        return publish(lines)
+    check_hooks(hooks, is_async=False)
+    sending = Sending(queue, lines)
+    through(hooks, sending.message, lambda: sending.note(publish(sending.changed())))
+    return cast(T, sending.result())
 
-    def __init__(self, queue: str, lines: Sequence[Line], send: Callable[[Sequence[Line]], Coroutine[Any, Any, object]]) -> None:
-        self._lines, self._send = lines, send
+
+async def publish_through_async(
+    hooks: Sequence[EnqueueHook], queue: str, lines: Sequence[Line], publish: Callable[[Sequence[Line]], Awaitable[T]]
+) -> T:
+    async def last(changed: Sequence[Line]) -> T:
+        return sending.note(await publish(changed))
+
+    if not hooks or not lines:
+        return await publish(lines)
+    check_hooks(hooks, is_async=True)
+    sending = Sending(queue, lines)
+    await through(hooks, sending.message, lambda: last(sending.changed()))
+    return cast(T, sending.result())
+
+
+class Sending:
+    """One publishing call on its way through the hooks."""
+
+    def __init__(self, queue: str, lines: Sequence[Line]) -> None:
+        self._lines = lines
         self._fields = [json.loads(line.data) for line in lines]
         first, *others = (fields.setdefault("headers", {}) for fields in self._fields)
         self._shared = {name: value for name, value in first.items() if all(other.get(name) == value for other in others)}
-        self._message = Outgoing(queue, dict(self._shared), len(lines))
-        self._sent: object = None
+        self.message = Outgoing(queue, dict(self._shared), len(lines))
+        self._results: list[object] = []
 
-    def run(self, hooks: Sequence[EnqueueHook]) -> Any:
-        check_hooks(hooks, is_async=False)
-        through(hooks, self._message, lambda: block(self._publish(self._changed())))
-        return self._result()
-
-    async def run_async(self, hooks: Sequence[EnqueueHook]) -> Any:
-        check_hooks(hooks, is_async=True)
-        await through(hooks, self._message, lambda: wait(self._publish(self._changed())))
-        return self._result()
-
-    def _changed(self) -> list[Line]:
+    def changed(self) -> list[Line]:
         lines = []
         for line, fields in zip(self._lines, self._fields, strict=True):
             own = {name: value for name, value in fields["headers"].items() if name not in self._shared}
-            lines.append(line._replace(data=encode_request({**fields, "headers": {**self._message.headers, **own}})))
+            lines.append(line._replace(data=encode_request({**fields, "headers": {**self.message.headers, **own}})))
         return lines
 
-    async def _publish(self, lines: Sequence[Line]) -> object:
-        self._sent = await self._send(lines)
-        return self._sent
+    def note(self, result: T) -> T:
+        self._results.append(result)
+        return result
 
-    def _result(self) -> object:
-        if self._sent is None:
+    def result(self) -> object:
+        if not self._results:
             raise RuntimeError("a hook of around_enqueue has not called next(), or has hidden its error")
-        return self._sent
+        return self._results[-1]

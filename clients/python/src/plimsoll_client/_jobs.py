@@ -230,13 +230,19 @@ class BaseJob:
         self, calls: Calls, then: Call | None, group: str | None, atomic: bool, after_commit: bool = False
     ) -> tuple[Send, list[Line]]:
         """What `enqueue_all` publishes, and how. That gives the last step if there is one, or else a list."""
+        if isinstance(items := self._items(calls, then, group, atomic), Call):
+            fan_out = FanOut(self._queue, self.name, items, group, atomic, after_commit)
+            return fan_out.send, fan_out.lines
+        parent = handled.get(None)
+        return Bulk(self._queue, parent, items).send if parent and items else self._queue.send_all, items
+
+    def _items(self, calls: Calls, then: Call | None, group: str | None, atomic: bool) -> Call | list[Line]:
+        """Checks the arguments of `enqueue_all`. A group is its last step, with the members."""
         refuse_shared_key(self._options)
         if then is not None:
             if not isinstance(then, Call):
                 raise TypeError("then needs what job.call() returns")
-            last = then.after(one if isinstance(one, Call) else self._call((), one) for one in calls)
-            fan_out = FanOut(self._queue, self.name, last, group, atomic, after_commit)
-            return fan_out.send, fan_out.lines
+            return then.after(one if isinstance(one, Call) else self._call((), one) for one in calls)
         if group is not None or atomic:
             raise TypeError("a group needs a last step as then")
         lines = []
@@ -244,5 +250,4 @@ class BaseJob:
             if isinstance(one, Call):
                 raise TypeError("only a group can have calls as items, and it needs a last step as then")
             lines.append(self._line((), one))
-        parent = handled.get(None)
-        return Bulk(self._queue, parent, lines).send if parent and lines else self._queue.send_all, lines
+        return lines

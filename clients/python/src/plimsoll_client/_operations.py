@@ -7,7 +7,7 @@ import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, TypeVar
 from urllib.parse import quote, urlencode
 
 from ._allowance import Allowance
@@ -15,7 +15,7 @@ from ._batch import ITEMS_MAX, Batcher, IsFinal, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError, Postponed
 from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, publishing_job, within
-from ._hooks import EnqueueHook, FailureHook, JobHook, Sending, WorkerHook, check_hooks
+from ._hooks import EnqueueHook, FailureHook, JobHook, WorkerHook, check_hooks, publish_through, publish_through_async
 from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
 from ._message import Event, Message, handled, read_message
@@ -369,8 +369,7 @@ class Operations:
         return self.send_async(self.send_all, lines)
 
     def send_blocking(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
-        hooks = self._client.around_enqueue
-        return cast(T, Sending(self.name, lines, send).run(hooks)) if hooks and lines else block(send(lines))
+        return publish_through(self._client.around_enqueue, self.name, lines, lambda changed: block(send(changed)))
 
     async def send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
         hooks, shared, call = self._client.around_enqueue, self._client._shared.get(), object()
@@ -379,7 +378,7 @@ class Operations:
             lone.make_way()
         try:
             shared.calls.add(call)
-            return cast(T, await Sending(self.name, lines, send).run_async(hooks)) if hooks and lines else await wait(send(lines))
+            return await publish_through_async(hooks, self.name, lines, lambda changed: wait(send(changed)))
         finally:
             shared.calls.discard(call)
 

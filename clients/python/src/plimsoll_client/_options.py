@@ -112,6 +112,8 @@ class Line(NamedTuple):
     data: bytes
     key: str
     is_delayed: bool
+    has_own_key: bool = False
+    """The program has chosen the key."""
     is_unique: bool = False
     """A job that needs UNIQUE_PART in its queue's unique key."""
     on_repeat: Callable[[], None] | None = None
@@ -149,7 +151,7 @@ def write_line(payload: Payload, options: PublishOptions) -> Line:
         fields["payload_base64"] = base64.b64encode(payload.encode() if isinstance(payload, str) else payload).decode()
     else:
         raise TypeError("the payload must be str or bytes; use publish_json for other values")
-    return Line(encode_request(fields), str(key), bool(fields.get("delay_ms")))
+    return Line(encode_request(fields), str(key), bool(fields.get("delay_ms")), options.get("key") is not None)
 
 
 def write_json_line(value: object, options: PublishOptions) -> Line:

@@ -103,8 +103,11 @@ def is_retried(parent: Message) -> bool:
 def content(line: Line) -> str:
     """A digest of the job's name and arguments."""
     fields = json.loads(line.data)
-    arguments = json.loads(fields.get("payload") or base64.b64decode(fields["payload_base64"]))
-    return digest([fields["headers"]["job"], json.dumps(arguments, sort_keys=True)])
+    return digest([fields["headers"]["job"], json.dumps(arguments_of(fields), sort_keys=True)])
+
+
+def arguments_of(line: dict[str, Any]) -> Any:
+    return json.loads(line.get("payload") or base64.b64decode(line["payload_base64"]))
 
 
 def digest(value: object) -> str:

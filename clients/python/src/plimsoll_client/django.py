@@ -1,18 +1,45 @@
-"""Enqueues jobs when a transaction of Django commits. A worker looks after Django's connections without this module."""
+"""Enqueues jobs with a transaction of Django. A worker looks after Django's connections without this module."""
 
 import contextvars
+import functools
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, Generic, ParamSpec
+from typing import Any, Generic, ParamSpec, overload
 
-from ._client import Job
+from ._client import Job, Queue
 from ._follow_ups import publishing_job
 from ._groups import Call
-from ._jobs import Calls
+from ._jobs import BaseJob, Calls
+from ._rows import Rows, Table
+from .outbox import JobOutbox, QueueOutbox
 
-__all__ = ["OnCommit", "on_commit"]
+__all__ = ["OnCommit", "on_commit", "outbox"]
 
 P = ParamSpec("P")
+
+
+class DjangoTable(Table):
+    def __init__(self, using: str | None) -> None:
+        # Django has a connection for each thread, and this stands for the caller's.
+        proxy = import_module("django.utils.connection").ConnectionProxy
+        super().__init__(proxy(import_module("django.db").connections, using or "default"))
+
+    def insert(self, rows: Rows) -> None:
+        if Table.fake:
+            self._connection.on_commit(functools.partial(Table.fake, rows))
+        elif self._connection.vendor == "postgresql":
+            super().insert(rows)
+        else:
+            raise import_module("django.db").NotSupportedError("the outbox needs PostgreSQL, or in a test the FakeBroker")
+
+
+@overload
+def outbox(target: Job[P, Any], *, using: str | None = None) -> JobOutbox[P, None]: ...
+@overload
+def outbox(target: Queue, *, using: str | None = None) -> QueueOutbox[None]: ...
+def outbox(target: Job[P, Any] | Queue, *, using: str | None = None) -> Any:
+    """The job or queue, writing to the outbox of the database `using`. Its messages are committed with the transaction's other rows."""
+    return JobOutbox(target, DjangoTable(using)) if isinstance(target, BaseJob) else QueueOutbox(target, DjangoTable(using))
 
 
 class OnCommit(Generic[P]):

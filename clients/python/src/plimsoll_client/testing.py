@@ -9,6 +9,7 @@ from ._django import is_in_transaction
 from ._fake_queue import SETTINGS, FakeQueue, Fields, Refusal, read_line
 from ._fake_schedule import FakeSchedule
 from ._process import PerProcess, now_ms
+from ._rows import Rows, Table
 from ._transport import Transport
 from ._values import Duration, time_limit
 from ._waits import sleep
@@ -35,12 +36,12 @@ class FakeBroker:
         self._offset_ms = 0.0
 
     def __enter__(self) -> "FakeBroker":
-        self._previous = Transport.fake, Worker._is_inline
-        Transport.fake, Worker._is_inline = self._respond, self._is_inline
+        self._previous = Transport.fake, Table.fake, Worker._is_inline
+        Transport.fake, Table.fake, Worker._is_inline = self._respond, self._relay, self._is_inline
         return self
 
     def __exit__(self, *_: object) -> None:
-        Transport.fake, Worker._is_inline = self._previous
+        Transport.fake, Table.fake, Worker._is_inline = self._previous
 
     def advance(self, ms: Duration) -> None:
         """Moves the broker's clock forward, past delays, back-off and the due times of schedules."""
@@ -57,11 +58,29 @@ class FakeBroker:
             schedule.set_time(unix_ms)
         return unix_ms
 
+    def _relay(self, given: Rows) -> None:
+        """Does at once what the relay does with committed rows of the outbox."""
+        ids: dict[str | None, str] = {}
+        with self._lock.get():
+            if given.settings:
+                queue = self._queues.setdefault(given.queue, FakeQueue(given.queue, given.settings))
+                queue.settings |= {name: given.settings[name] for name in ("unique_key", "groups") if name in given.settings}
+            for message, key, member_of in given.rows:
+                if member_of:
+                    message["headers"]["plimsoll-member"] = f"{ids[member_of]}:{message['headers']['plimsoll-member']}"
+                [result] = self._route("POST", given.queue, ["messages"], {}, [message])["results"]
+                if "id" not in result:
+                    raise Refusal(result["status"], result["code"], result["message"])
+                ids[key] = result["id"]
+                # A group of this name is stored, and a transaction stores a group in full.
+                if key and result["duplicate"]:
+                    break
+
     async def _respond(self, method: str, target: str, content: bytes) -> tuple[int, Fields]:
         path, _, query = target.removeprefix("/api/v1/queue/").partition("?")
         name, *below = path.split("/")
         lines = [json.loads(line) for line in content.splitlines()]
-        body = {**{key: json.loads(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
+        body = {**{key: value if key == "text" else json.loads(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
         end_ms = now_ms() + body.get("wait_ms", 0)
         try:
             while True:
@@ -117,6 +136,8 @@ class FakeBroker:
                 return queue.cancel(id, body.get("running", False))
             case ["GET", "messages", id] | ["GET", "messages", id, "trace"]:
                 return queue.show(id)
+            case ["GET", "search"] if body.keys() == {"text", "limit"}:
+                return {"messages": queue.search(body["text"])[: body["limit"]], "next": None}
             case ["GET", "schedules"]:
                 listed = sorted(self._schedules.get(name, {}).items())
                 return {"schedules": [{**one.show(1), "message": None} for _, one in listed], "next": None}
