@@ -56,8 +56,11 @@ class Hosts(NodeCase):
         source = """
             import * as api from '@opentelemetry/api'
             import { instrument } from 'plimsoll-client/opentelemetry'
+            import * as Sentry from '@sentry/node'
+            import { reportFailures } from 'plimsoll-client'
             const client = new Client({ aroundEnqueue: [(_, next) => next()], aroundJob: [async (_, next) => void (await next())] })
             instrument(client, api)
+            reportFailures(client, Sentry)
             const job = client.jobQueue('q').job('a', async (at: Date) => at, { parse: (json) => new Date(json) })
             // @ts-expect-error The result has another type.
             client.jobQueue('q').job('b', (): number => 1, { parseResult: (json) => new Date(json) })
@@ -84,6 +87,37 @@ class Hosts(NodeCase):
         """).event()
         send, process = f"send {self.queue}", f"process {self.queue}"
         self.assertEqual(spans[:4], [[send, "request", 0], ["request", None, 0], ["query", process, 0], [process, send, 2]])
+
+    def test_sentry_gets_each_failure_once(self):
+        self.ask("PATCH", max_attempts=1)
+        self.enqueue("throw", "late", "crash", "retry", "fine")
+        source = f"""
+            import * as Sentry from '@sentry/node'
+            import {{ Client, reportFailures, RetryLater }} from 'plimsoll-client'
+            const unsent = []
+            const transport = () => ({{
+                send: async ([, items]) => void unsent.push(...items.filter(([{{ type }}]) => type === 'event').map(([, event]) => event)),
+                flush: async () => unsent.splice(0).every((event) => !console.log(JSON.stringify(event))),
+            }})
+            Sentry.init({{ dsn: 'http://key@127.0.0.1/1', transport }})
+            const client = new Client(), jobs = client.jobQueue({json.dumps(self.queue)})
+            reportFailures(client, Sentry)
+            // A child that is killed cannot flush.
+            client.aroundJob.push(async (_, next) => (await Sentry.flush(), next()))
+            jobs.job('throw', () => JSON.parse('{{'))
+            const heed = (_, {{ leaseLost }}) => new Promise((_, reject) => (leaseLost.onabort = () => reject(leaseLost.reason)))
+            jobs.job('late', heed, {{ timeoutMs: 500 }})
+            jobs.job('crash', () => process.kill(process.pid, 'SIGKILL'))
+            jobs.job('retry', () => Promise.reject(new RetryLater(1)))
+            jobs.job('fine', () => void Sentry.captureMessage('its own'))
+        """
+        worker = self.program(PROGRAMS / "plimsoll-worker", self.file(source, ".mjs"), "--processes", "1", "--until-empty")
+        events = [worker.event() for _ in range(5)]
+        self.assertEqual([event["tags"]["plimsoll.job"] for event in events], ["throw", "late", "crash", "retry", "fine"])
+        self.assertHas(events[0]["exception"]["values"][0], type="SyntaxError")
+        self.assertIn("is dead: the worker process died of SIGKILL", events[2]["message"])
+        self.assertEqual(len({str(event.get("fingerprint")) for event in events[:4]}), 4)
+        self.assertPasses(worker)
 
     def test_the_rows_of_the_outbox(self):
         if not (programs := max((one.parent for one in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)):
@@ -176,4 +210,6 @@ class Hosts(NodeCase):
 
     def test_mistakes_in_the_command(self):
         for flags in ("--processes 257", "--processes 1 --concurrency 1", "--grace soon", "--queue other", "--fast", "missing"):
+            self.assertEqual(self.command(*flags.split()).exit_code(), 2, flags)
+        for flags in ("--max-memory 2G", "--max-memory 0MiB", "--max-memory 1GiB --concurrency 1", "--health 8080", "--health :65536"):
             self.assertEqual(self.command(*flags.split()).exit_code(), 2, flags)

@@ -4,8 +4,11 @@ import json
 import os
 import signal
 import socket
+import subprocess
+import time
 from contextlib import suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 from case import DRIVER, Case
 from testkit import until
@@ -19,10 +22,13 @@ def is_running(pid):
 
 
 class NodeCase(Case):
-    def command(self, *flags):
+    def command_line(self, *flags):
         self.ask("PATCH", result_retention_ms=600_000, retry_delay_ms=1)
         self.environment = {"QUEUE": self.queue, "NEEDED": "/", **self.environment}
-        return self.program(PROGRAMS / "plimsoll-worker", self.file((SOURCES / "jobs.cjs").read_text(), ".cjs"), *flags)
+        return [PROGRAMS / "plimsoll-worker", self.file((SOURCES / "jobs.cjs").read_text(), ".cjs"), *flags]
+
+    def command(self, *flags):
+        return self.program(*self.command_line(*flags))
 
     def script(self, source):
         start = f"import {{ Client }} from 'plimsoll-client'; const client = new Client(), jobs = client.jobQueue({json.dumps(self.queue)})"
@@ -102,6 +108,38 @@ class Workers(NodeCase):
         self.assertHas(self.ask("GET")["totals"], nacked=0)
         worker.release()
         self.assertHas(worker.event(), id="1", attempts=2)
+
+    def test_a_slow_reader_gets_each_line_whole_also_before_an_exit_or_a_kill(self):
+        self.ask("PATCH", max_attempts=1)
+        for flags in ([], ["--log-format", "json"]):
+            self.enqueue("chatter", "chatter", "chatter and crash")
+            command = ["node", *self.command_line("--processes", "2", "--max-jobs", "1", "--until-empty", *flags)]
+            output = b""
+            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=os.environ | self.environment) as worker:
+                while part := worker.stdout.read1(16_384):
+                    output += part
+                    time.sleep(0.005)
+            lines = [json.loads(line).get("message", "") if flags else line for line in output.decode().splitlines()]
+            self.assertEqual(sum(line.startswith("row ") and len(line) == 200 for line in lines), 6_000)
+
+    def test_a_child_above_its_memory_limit_is_replaced_after_its_job(self):
+        self.enqueue(*["leak"] * 3)
+        worker = self.command("--processes", "1", "--max-memory", "300MiB")
+        self.assertEqual([worker.event()["leaks"] for _ in range(2)], [1, 2])
+        self.assertHas(worker.event(), exit=True)
+        self.assertHas(worker.event(), leaks=1)
+        self.until_queue("totals.acked", 3)
+        self.assertHas(self.ask("GET")["totals"], delivered=3)
+
+    def test_the_liveness_check_passes_while_a_job_blocks_and_the_broker_is_silent(self):
+        with socket.create_server(("127.0.0.1", 0)) as taken:
+            address = f"127.0.0.1:{taken.getsockname()[1]}"
+            self.assertEqual(self.command("--health", address).exit_code(), 1)
+        self.enqueue("block")
+        self.command("--processes", "1", "--health", address).event()
+        self.broker.program.pause()
+        self.addCleanup(self.broker.program.resume)
+        self.assertEqual(self.closing(urlopen(f"http://{address}/healthz", timeout=30)).status, 200)
 
     def test_a_stop_ends_the_wait_for_the_queue_to_be_declared(self):
         door = self.closing(socket.create_server(("127.0.0.1", 0)))

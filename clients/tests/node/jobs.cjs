@@ -47,6 +47,13 @@ jobs.job('next', async () => {
   for (let turn = 0; turn < 2; turn++) await new Promise(setImmediate)
   return hasMetIt
 })
+const leaked = []
+jobs.job('leak', () => emit({ leaks: leaked.push(Buffer.alloc(150 << 20, 1)) }))
+function chatter() {
+  for (let row = 0; row < 2_000; row++) console.log(`row ${row} `.padEnd(200, '.'))
+}
+jobs.job('chatter', chatter)
+jobs.job('chatter and crash', () => (chatter(), process.kill(process.pid, 'SIGKILL')))
 jobs.job('tenant', () => {
   emit({ tenant: tenant.getStore() })
   tenant.enterWith('acme')

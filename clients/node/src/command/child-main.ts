@@ -61,6 +61,13 @@ function reportProgress(lease: Lease): () => void {
   }
 }
 
+function isTooLarge(): boolean {
+  if (!flags.maxMemory) return false
+  const bytes = process.memoryUsage.rss()
+  if (bytes > flags.maxMemory) say('info', `a worker process is replaced, because it has ${Math.ceil(bytes / 2 ** 20)} MiB`)
+  return bytes > flags.maxMemory
+}
+
 ignoreSignals()
 new Thread(WATCH, { eval: true, execArgv: [], env: {} }).unref()
 // The watch also ends the programs that a job has started, so the process must last until then.
@@ -99,6 +106,6 @@ process.on('message', async (order: Order) => {
   own.end()
   job.hasEnded = true
   endProgress()
-  report({ plimsoll: 'done', settlement })
+  report({ plimsoll: 'done', settlement, isTooLarge: isTooLarge() })
 })
 report({ plimsoll: 'ready' })

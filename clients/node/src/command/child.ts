@@ -25,12 +25,14 @@ export type Report =
   | { plimsoll: 'progress'; text: string }
   | { plimsoll: 'wait'; isWaiting: boolean }
   | { plimsoll: 'offer' }
-  | { plimsoll: 'done'; settlement: Settlement }
+  | { plimsoll: 'done'; settlement: Settlement; isTooLarge: boolean }
   | { plimsoll: 'crash'; error: string; trace?: string; isOfEarlierJob?: boolean }
 
 export class Child {
   state: 'starting' | 'idle' | 'busy' | 'leaving' | 'killed' | 'dead' = 'starting'
   jobs = 0
+  /** Whether a job has left its memory above the limit. */
+  isTooLarge = false
   /** Resolves when the process is gone, with the reason unless the parent has ended it. */
   readonly ended: Promise<string | undefined>
   readonly #process: ChildProcess
@@ -54,6 +56,7 @@ export class Child {
       if (report?.plimsoll === 'progress') this.#lease?.setProgress(JSON.parse(report.text))
       if (report?.plimsoll === 'wait') this.#lease?.noteWait(report.isWaiting)
       if (report?.plimsoll === 'offer' && this.#lease?.offerPlace()) this.send({ plimsoll: 'give way' })
+      if (report?.plimsoll === 'done') this.isTooLarge = report.isTooLarge
       if (report?.plimsoll === 'done' && this.#isInterrupted) {
         if (child.pid && child.exitCode === null && !child.signalCode) killPrograms(child.pid)
         return this.send({ plimsoll: 'exit' })

@@ -67,8 +67,9 @@ export class Children {
   #dispatch(): void {
     const isStopped = this.#stop.signal.aborted
     for (const child of this.#all) {
+      const isSpent = child.jobs >= this.flags.maxJobs || child.isTooLarge
       // After a stop an idle child stays, because a job that fails needs one for its hooks.
-      if (child.state === 'starting' ? isStopped : child.state !== 'busy' && child.jobs >= this.flags.maxJobs) child.dismiss()
+      if (child.state === 'starting' ? isStopped : child.state !== 'busy' && isSpent) child.dismiss()
       while (child.state === 'idle' && this.#waiting.length > 0) this.#waiting.shift()?.(child)
     }
     if (isStopped) for (const begin of this.#waiting.splice(0)) begin()

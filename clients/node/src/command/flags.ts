@@ -3,6 +3,7 @@
 import { parseArgs } from 'node:util'
 
 const PROCESSES_MAX = 256
+const UNITS: Record<string, number> = { KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, KB: 1e3, MB: 1e6, GB: 1e9 }
 const FORMATS = ['text', 'json'] as const
 export const LEVELS = ['debug', 'info', 'warning', 'error'] as const
 
@@ -14,6 +15,8 @@ Imports the modules, and runs the jobs that they define. A module is a file or a
   --processes N      so many child processes, each with one job at a time; one for each processor by default, at most ${PROCESSES_MAX}
   --concurrency N    no child processes, but so many jobs of each queue at once in this process
   --max-jobs N       replace a child process after so many jobs
+  --max-memory SIZE  replace a child process after a job that leaves its resident memory above this size, such as 512MiB
+  --health ADDRESS   answer GET /healthz at this HOST:PORT, for a liveness check
   --grace SECONDS    the time for jobs to finish after SIGTERM or SIGINT, before they are given back; 25 by default
   --kill-after SECONDS
                      how long a child's job may clean up after its timeout or cancellation; 5 by default
@@ -37,6 +40,8 @@ export function readFlags(args: string[], processors: number) {
       processes: { type: 'string' },
       concurrency: { type: 'string' },
       'max-jobs': { type: 'string' },
+      'max-memory': { type: 'string' },
+      health: { type: 'string' },
       grace: { type: 'string' },
       'kill-after': { type: 'string' },
       'log-format': { type: 'string' },
@@ -65,7 +70,9 @@ export function readFlags(args: string[], processors: number) {
     return word
   }
   const { help, queue: queues } = values
-  if (concurrency && (processes || maxJobs)) throw new TypeError('--concurrency cannot be combined with --processes or --max-jobs')
+  if (concurrency && (processes || maxJobs || values['max-memory'])) {
+    throw new TypeError('--concurrency cannot be combined with --processes, --max-jobs or --max-memory')
+  }
   if (modules.length === 0 && !help) throw new TypeError('name the module that defines the jobs')
   return {
     help,
@@ -74,6 +81,8 @@ export function readFlags(args: string[], processors: number) {
     hasChildren: !concurrency,
     concurrency: concurrency ?? processes ?? Math.min(processors, PROCESSES_MAX),
     maxJobs: maxJobs ?? Infinity,
+    maxMemory: values['max-memory'] === undefined ? undefined : readSize(values['max-memory']),
+    health: values.health === undefined ? undefined : readAddress(values.health),
     graceMs: milliseconds('grace', '25'),
     killAfterMs: milliseconds('kill-after', '5'),
     logFormat: choice('log-format', FORMATS),
@@ -82,4 +91,16 @@ export function readFlags(args: string[], processors: number) {
     unknownJobWaitMs: milliseconds('unknown-job-wait', '86400'),
     untilEmpty: values['until-empty'],
   }
+}
+
+function readSize(text: string): number {
+  const [, count, unit] = /^(\d*\.?\d+) ?([KMG]i?B)$/.exec(text) ?? []
+  if (!Number(count)) throw new TypeError('--max-memory must be a size such as 512MiB')
+  return Number(count) * UNITS[unit]
+}
+
+function readAddress(text: string): { host: string; port: number } {
+  const [, host, port] = /^\[?(.*?)]?:(\d+)$/.exec(text) ?? []
+  if (!(Number(port) < 65_536)) throw new TypeError('--health must be HOST:PORT, such as 0.0.0.0:8080')
+  return { host, port: Number(port) }
 }

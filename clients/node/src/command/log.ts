@@ -7,6 +7,7 @@ import { hooked } from '../follow-ups.js'
 import { handled } from '../repeats.js'
 import { output, writeError } from '../warn.js'
 import { type Flags, LEVELS } from './flags.js'
+import { writeSynchronously } from './stdio.js'
 
 type Level = (typeof LEVELS)[number]
 type Fields = Record<string, string | number | null | undefined>
@@ -29,6 +30,7 @@ function formatLine(isJson: boolean, level: Level, fields: Fields, trace?: strin
 
 /** Takes the client's warnings, and with an explicit format also the console. Returns what writes a line. */
 export function setUpLog({ logFormat, logLevel }: Flags) {
+  writeSynchronously()
   const write = (level: Level, fields: Fields, trace?: string) => {
     if (LEVELS.indexOf(level) >= LEVELS.indexOf(logLevel)) writeError(formatLine(logFormat === 'json', level, fields, trace))
   }

@@ -9,6 +9,7 @@ import { Worker } from '../worker.js'
 import { load, Mistake } from './application.js'
 import { Children } from './children.js'
 import { type Flags, HELP, readFlags } from './flags.js'
+import { serveHealth } from './health.js'
 import { setUpLog } from './log.js'
 
 async function work(flags: Flags): Promise<never> {
@@ -17,6 +18,7 @@ async function work(flags: Flags): Promise<never> {
   for (const name of STOP_SIGNALS) process.on(name, leave)
   const place = { cwd: process.cwd(), env: { ...process.env } }
   const { say, writeEnd } = setUpLog(flags)
+  if (flags.health) await serveHealth(flags.health)
   const { plans, exit } = await load(flags)
   const where = flags.hasChildren ? `${flags.concurrency} process${flags.concurrency > 1 ? 'es' : ''}` : `concurrency ${flags.concurrency}`
   say('info', `${workerName()} works on ${plans.map(({ queue }) => `'${queue.name}'`).join(', ')} with ${where}`)
