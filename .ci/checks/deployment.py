@@ -298,28 +298,87 @@ def check_compose() -> None:
         run_containers(containers)
 
 
-def accepted_by_kubernetes() -> dict[str, Any]:
-    """The manifest's objects with their defaults, from a real API server that refuses unknown fields and unrestricted pods."""
+@contextmanager
+def control_plane() -> Iterator[None]:
+    """A real API server that refuses unknown fields and unrestricted pods, and its controllers. No kubelet runs the pods."""
     key, users = PRIVATE / "key.pem", write(PRIVATE / "users", f"{TOKEN},admin,1,system:masters\n")
     server = f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --token-auth-file={users} --bind-address=127.0.0.1
         --advertise-address=192.0.2.1 --service-cluster-ip-range=198.51.100.0/24 --tls-cert-file={PRIVATE}/cert.pem
         --tls-private-key-file={key} --service-account-key-file={PRIVATE}/cert.pem --service-account-signing-key-file={key}
         --service-account-issuer=test --cert-dir={PRIVATE}/kubernetes"""
-    kubectl = f"""kubectl --kubeconfig=/dev/null --cache-dir={PRIVATE}/kubectl --server=https://queue.example.com:6443 --token={TOKEN}
-        --certificate-authority={PRIVATE}/ca.pem --warnings-as-errors --namespace=shop""".split()
+    url = "https://queue.example.com:6443"
+    config = {
+        "clusters": [{"name": "test", "cluster": {"server": url, "certificate-authority": f"{PRIVATE}/ca.pem"}}],
+        "users": [{"name": "test", "user": {"token": TOKEN}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": "shop"}}],
+        "current-context": "test",
+    }
+    os.environ.update(KUBECONFIG=str(write(PRIVATE / "kubeconfig", json.dumps(config))), KUBECACHEDIR=f"{PRIVATE}/kubectl")
+    controllers = f"""kube-controller-manager --kubeconfig={PRIVATE}/kubeconfig --controllers=statefulset,disruption,serviceaccount
+        --leader-elect=false --secure-port=0"""
     with running("etcd", "--data-dir", PRIVATE / "etcd"), running(*server.split()) as program:
-        wait_for("https://queue.example.com:6443/readyz", program)
-        run(*kubectl, "create", "namespace", "shop")
-        run(*kubectl, "label", "namespace", "shop", "pod-security.kubernetes.io/warn=restricted")
-        lines = guide_block("containers.md", "bash").replace("\\\n", "").splitlines()
-        guide = takewhile(lambda line: " rollout " not in line, lines)
-        run("bash", "-ec", "\n".join(guide).replace("kubectl", " ".join(kubectl)), cwd=ROOT, env={**os.environ, "CLUSTER_SECRET": SECRET})
-        items = json.loads(run(*kubectl, "get", "statefulsets,services,secrets,configmaps", "--output=json"))["items"]
+        wait_for(f"{url}/readyz", program)
+        kubectl("create", "namespace", "shop")
+        kubectl("label", "namespace", "shop", "pod-security.kubernetes.io/warn=restricted")
+        with running(*controllers.split()):
+            yield
+
+
+def kubectl(*arguments: str, **options: Any) -> str:
+    return run("kubectl", "--warnings-as-errors", *arguments, **options)
+
+
+def install_manifest() -> dict[str, Any]:
+    """Follows the guide. Returns the manifest's objects with their defaults."""
+    lines = guide_block("containers.md", "bash").replace("\\\n", "").splitlines()
+    guide = "\n".join(takewhile(lambda line: " wait " not in line, lines)).replace("kubectl", "kubectl --warnings-as-errors")
+    run("bash", "-ec", guide, cwd=ROOT, env={**os.environ, "CLUSTER_SECRET": SECRET})
+    items = json.loads(kubectl("get", "statefulsets,services,secrets,configmaps", "--output=json"))["items"]
     return {f"{item['kind']}/{item['metadata']['name']}": item.get("spec") or item["data"] for item in items}
 
 
+def pod_images() -> list[str]:
+    return kubectl("get", "pods", "--output=jsonpath={.items[*].spec.containers[0].image}").split()
+
+
+def mark_pod(number: int, is_ready: bool) -> None:
+    """As a kubelet would."""
+    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+    kubectl("patch", "pod", f"plimsoll-{number}", "--subresource=status", "--type=merge", "--patch", json.dumps({"status": status}))
+
+
+def check_upgrade() -> None:
+    """All pods start before any is ready. An upgrade then begins with the node that is down, and stops no other meanwhile."""
+    until(lambda: len(pod_images()) == 3)
+    for number in range(3):
+        mark_pod(number, number > 0)
+    kubectl("wait", "poddisruptionbudget/plimsoll", "--for=jsonpath={.status.currentHealthy}=2")
+    kubectl("set", "image", "statefulset/plimsoll", "plimsoll=next")
+    replaced: list[int] = []
+    with running(PACKAGING / "kubernetes/upgrade.sh") as upgrade:
+        for count in (1, 2, 3):
+            while not upgrade.line().startswith(f"{count} of 3 nodes are up to date, and 2 are ready"):
+                pass
+            [number] = [at for at, name in enumerate(pod_images()) if name == "next" and at not in replaced]
+            replaced.append(number)
+            mark_pod(number, True)
+        assert upgrade.exit_code() == 0 and replaced[0] == 0, replaced
+    run("bash", "-ec", guide_block("containers.md", "bash").splitlines()[-2])
+
+
+def check_workers() -> None:
+    """KEDA is not installed, so the API server can check only the Deployment."""
+    deployment, _ = (PACKAGING / "kubernetes/workers.yaml").read_text().split("\n---\n")
+    accepted = json.loads(kubectl("apply", "--dry-run=server", "--filename=-", "--output=json", input=deployment))
+    [container] = accepted["spec"]["template"]["spec"]["containers"]
+    run("node", SCRATCH / "client/command/main.js", *container["command"][1:], "--help")
+
+
 def check_kubernetes() -> None:
-    objects = accepted_by_kubernetes()
+    with control_plane():
+        objects = install_manifest()
+        check_upgrade()
+        check_workers()
     stateful = objects["StatefulSet/plimsoll"]
     pod, clients, nodes = stateful["template"]["spec"], objects["Service/plimsoll"], objects[f"Service/{stateful['serviceName']}"]
     # Below, all pods start at once, and have their names from the start. This is what makes it so in Kubernetes.

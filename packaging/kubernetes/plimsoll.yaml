@@ -41,6 +41,8 @@ spec:
   replicas: 3
   # No node is ready alone, so none may wait for another to be.
   podManagementPolicy: Parallel
+  # With that policy, a rolling update stops a ready pod while one with a lower number is down. So upgrade.sh restarts the pods.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/name: plimsoll }
   template:
@@ -106,7 +108,7 @@ spec:
             httpGet: { path: /healthz, port: http }
             timeoutSeconds: 5
             failureThreshold: 6
-          # A node is ready once it has caught up. Only then does an upgrade, or an eviction, stop the next one.
+          # A node is ready once it has caught up. Only then may an eviction, as in an upgrade, stop the next one.
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             timeoutSeconds: 5
