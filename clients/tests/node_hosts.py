@@ -4,11 +4,10 @@ import json
 import os
 import signal
 import subprocess
-import tempfile
-from pathlib import Path
 
 from case import DRIVER, ROOT
 from node_workers import PROGRAMS, NodeCase, is_running
+from postgres import Postgres
 from testkit import until
 
 FROZEN = """
@@ -88,7 +87,7 @@ class Hosts(NodeCase):
         send, process = f"send {self.queue}", f"process {self.queue}"
         self.assertEqual(spans[:4], [[send, "request", 0], ["request", None, 0], ["query", process, 0], [process, send, 2]])
 
-    def test_sentry_gets_each_failure_once(self):
+    def test_sentry_gets_each_exception_and_each_dead_job(self):
         self.ask("PATCH", max_attempts=1)
         self.enqueue("throw", "late", "crash", "retry", "fine")
         source = f"""
@@ -112,24 +111,16 @@ class Hosts(NodeCase):
             jobs.job('fine', () => void Sentry.captureMessage('its own'))
         """
         worker = self.program(PROGRAMS / "plimsoll-worker", self.file(source, ".mjs"), "--processes", "1", "--until-empty")
-        events = [worker.event() for _ in range(5)]
-        self.assertEqual([event["tags"]["plimsoll.job"] for event in events], ["throw", "late", "crash", "retry", "fine"])
+        events = [worker.event() for _ in range(6)]
+        self.assertEqual([event["tags"]["plimsoll.job"] for event in events], ["throw", "throw", "late", "crash", "retry", "fine"])
         self.assertHas(events[0]["exception"]["values"][0], type="SyntaxError")
-        self.assertIn("is dead: the worker process died of SIGKILL", events[2]["message"])
-        self.assertEqual(len({str(event.get("fingerprint")) for event in events[:4]}), 4)
+        self.assertIn("is dead: the worker process died of SIGKILL", events[3]["message"])
+        self.assertEqual(len({str(event["fingerprint"]) for event in events[1:5]}), 4)
         self.assertPasses(worker)
 
     def test_the_rows_of_the_outbox(self):
-        if not (programs := max((one.parent for one in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)):
-            self.skipTest("no PostgreSQL")
-        folder = self.enterContext(tempfile.TemporaryDirectory(dir="/tmp"))
-        os.chmod(folder, 0o777)
-        how = {"cwd": folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "user": None if os.geteuid() else "nobody"}
-        subprocess.run([programs / "initdb", "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync"], check=True, **how)
-        server = self.enterContext(subprocess.Popen([programs / "postgres", "-D", "data", "-h", "", "-k", folder, "-F"], **how))
-        self.addCleanup(server.send_signal, signal.SIGINT)
-        until(lambda: not subprocess.run([programs / "pg_isready", "-h", folder], **how).returncode)
-        self.environment |= {"PGHOST": folder, "PGUSER": "postgres", "SCHEMA": str(ROOT / "tools/plimsoll/src/relay/schema.sql")}
+        host, schema = self.closing(Postgres("Node's outbox")).host, str(ROOT / "tools/plimsoll/src/relay/schema.sql")
+        self.environment |= {"PGHOST": host, "PGUSER": "shop", "PGDATABASE": "postgres", "SCHEMA": schema}
         self.run_tests("outbox.mjs")
 
     def test_the_fakes_due_times_are_the_brokers(self):

@@ -141,6 +141,59 @@ class Workers(NodeCase):
         self.addCleanup(self.broker.program.resume)
         self.assertEqual(self.closing(urlopen(f"http://{address}/healthz", timeout=30)).status, 200)
 
+    def test_a_stop_that_reaches_every_process_fails_no_job(self):
+        self.ask("PATCH", max_attempts=1)
+        for name in ("convert", "convert at once"):
+            [id] = self.enqueue(name)
+            for where in ("--processes=1", "--concurrency=1"):
+                worker = self.command(where)
+                for pid in dict.fromkeys([worker.process.pid, *worker.event().values()]):
+                    os.kill(pid, signal.SIGTERM)
+                self.assertPasses(worker)
+                self.assertHas(self.ask("GET")["messages"], dead=0)
+            self.ask("DELETE", f"/messages/{id}")
+
+    def test_in_an_ordered_queue_a_job_ends_with_its_lease(self):
+        self.queue += " ordered"
+        self.ask("PUT", ordering_key=[{"header": "job"}], lease_ms=3_000, max_attempts=1)
+        self.enqueue("block")
+        self.proxy(extend=[(502, {}, b"")] * 10_000)
+        job = self.command("--processes", "1").event()
+        until(lambda: not any(map(is_running, job.values())))
+        self.add(job="another")
+        worker = self.script("""
+            const worker = client.queue(jobs.name).worker(({ leaseLost }) => new Promise((end) => (leaseLost.onabort = end)).then(stop))
+            const stop = () => worker.stop()
+            await worker.run()
+        """)
+        self.assertPasses(worker)
+
+    def test_until_empty_waits_for_throttled_and_held_jobs(self):
+        worker = self.script("""
+            import { Hold } from 'plimsoll-client'
+            const holds = [false, false, true]
+            await jobs.job('a', () => holds.shift() && Promise.reject(new Hold(300))).enqueueAll([1, 2, 3])
+            await client.worker([jobs], { throttles: [{ name: 'api', limits: [{ count: 1, perMs: 500 }] }] }).run({ untilEmpty: true })
+        """)
+        self.assertPasses(worker)
+        self.assertHas(self.ask("GET")["totals"], acked=3)
+
+    def test_only_an_outage_ends_the_calls_of_a_web_request_after_a_few_seconds(self):
+        closed = self.closing(socket.socket())
+        closed.bind(("127.0.0.1", 0))
+        away, full = (503, {}, b""), (429, {"Retry-After": "6"}, b'{"code":"QUEUE_FULL","message":"full"}')
+        self.proxy(messages=[away, full, away])
+        caller = self.script(f"""
+            const url = 'http://127.0.0.1:{closed.getsockname()[1]}', job = new Client({{ url }}).jobQueue('a').job('a', () => {{}})
+            const calls = [job.enqueue(), job.enqueueAll(Array(5_000).fill(1)), job.enqueueAll([], {{ then: job.call() }})]
+            calls.push(new Client({{ url, timeoutMs: 8_000 }}).queue('a').status(), jobs.publish('a').then(() => 'stored'))
+            const began = performance.now(), timed = async (call) => [await call.catch(({{ code }}) => code), performance.now() - began]
+            for (const ending of calls.map(timed)) console.log(JSON.stringify(await ending))
+        """)
+        for expected, least_ms in [*[("CONNECTION_FAILED", 5_000)] * 3, ("CONNECTION_FAILED", 8_000), ("stored", 6_000)]:
+            outcome, ms = caller.event()
+            self.assertTrue(outcome == expected and least_ms - 500 < ms < 15_000, (outcome, ms))
+
     def test_a_stop_ends_the_wait_for_the_queue_to_be_declared(self):
         door = self.closing(socket.create_server(("127.0.0.1", 0)))
         worker = self.start("jobs", client={"url": f"http://127.0.0.1:{door.getsockname()[1]}", "timeout_ms": 3_600_000})

@@ -4,7 +4,7 @@ import { Allowance, cost } from './allowance.js'
 import { copied, PlimsollError } from './errors.js'
 import { Fifo } from './fifo.js'
 import { type Problem, readError, unexpected } from './response.js'
-import { isTemporary, Retry } from './retry.js'
+import { isOutage, isTemporary, Retry } from './retry.js'
 import { nextTick, now, pause } from './time.js'
 import { BRIEF_MS, type Reply, type Transport } from './transport.js'
 
@@ -27,6 +27,8 @@ export interface Route {
   path: string
   transport: Transport
   timeoutMs: number
+  /** A shorter limit while the broker is away. */
+  outageMs?: number
   send(texts: string[], retry: Retry): Promise<Results>
   /** Only publishes have one. */
   allowance?: Allowance
@@ -49,6 +51,7 @@ export class Batcher {
   readonly #pending = new Set<Promise<unknown>>()
   #most = ITEMS_MAX
   #failingSinceMs?: number
+  #awaySinceMs?: number
 
   constructor(route: Route) {
     this.#route = route
@@ -128,8 +131,11 @@ export class Batcher {
 
   async #settle(batch: Item[], results: unknown[], sentMs: number): Promise<void> {
     const again: [Item, PlimsollError, number][] = []
+    const last = results.at(-1)
+    this.#awaySinceMs = isOutage(last) ? (this.#awaySinceMs ?? now()) : undefined
     const judge = (item: Item, error: PlimsollError) => {
       const retry = this.#retry(item, sentMs)
+      retry.noteOutage(error, Math.max(this.#awaySinceMs ?? now(), item.addedMs))
       const pauseMs = this.#route.isFinal?.(error, retry) ? null : retry.pauseMs(error, sentMs, now(), Math.random())
       if (pauseMs === null) item.finish(retry.final(error))
       else again.push([item, error, pauseMs])
@@ -139,7 +145,6 @@ export class Batcher {
       this.#failingSinceMs = undefined
       batch[at].finish(this.#route.allowance && batch[at].retry?.outcomeUnknown ? { ...(result as object), resent: true } : result)
     })
-    const last = results.at(-1)
     if (last instanceof PlimsollError && isTemporary(last)) {
       this.#allowance.noteRefusal(last)
       this.#failingSinceMs ??= sentMs
@@ -156,8 +161,9 @@ export class Batcher {
   }
 
   #retry(item: Item, sentMs: number): Retry {
-    const { timeoutMs, allowance } = this.#route
-    return (item.retry ??= new Retry(timeoutMs, Math.max(item.addedMs, this.#failingSinceMs ?? sentMs), { keyed: Boolean(allowance) }))
+    const { timeoutMs, outageMs, allowance } = this.#route
+    const startMs = Math.max(item.addedMs, this.#failingSinceMs ?? sentMs)
+    return (item.retry ??= new Retry(timeoutMs, startMs, { keyed: Boolean(allowance), outageMs }))
   }
 }
 

@@ -26,7 +26,10 @@ export interface ClientOptions {
   certFile?: string
   /** Its unencrypted key, if that is not in `certFile`. */
   keyFile?: string
-  /** How long a failed request is repeated; 30,000 by default. 0 means a single try. Only if set, it limits a job's wait for room. */
+  /**
+   * How long a failed request is repeated; 30,000 by default. 0 means a single try. Unless you set it, a job waits for room without a
+   * limit, and other callers wait only 5 s in an outage.
+   */
   timeoutMs?: number
   /** Gets warnings about retries, failed handlers and lost leases. They go to standard error by default. */
   log?: Log

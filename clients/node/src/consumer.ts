@@ -15,6 +15,7 @@ import { type Operations, RESULT_ERROR } from './operations.js'
 import { hasHeader, UNIQUE_HEADER } from './options.js'
 import { Places } from './places.js'
 import { isOutage, isTemporary, Retry } from './retry.js'
+import { isSignalled } from './signals.js'
 import { type Arrivals, nextTurn, now, pause } from './time.js'
 import type { Fields } from './values.js'
 
@@ -74,12 +75,15 @@ export class Consumer {
   readonly #overdue = new Set<Promise<void>>()
   #isGraceOver = false
   #backoffMs = 0
+  /** The program's limit for the queue, if that is lower than the broker's. */
+  #maxAttempts?: number
   #unknownMs = -Infinity
   #hasWarnedOfResult = false
 
   constructor(plan: Plan, arrivals: Arrivals, served: string[]) {
     this.#plan = plan
-    this.#leases = new Leases(plan.queue, plan.strictLeases)
+    // In an ordered queue, the end of a lease lets the next message with that key begin.
+    this.#leases = new Leases(plan.queue, () => plan.strictLeases || this.#endings.isOrdered)
     this.#endings = new Endings(plan, (lease, route) => this.#run(lease, readMessage(lease, plan.queue.name), route))
     this.#linger = new Linger(plan.concurrency)
     this.#served = served
@@ -134,16 +138,23 @@ export class Consumer {
         if (hasHeader(queue.settings.unique_key, UNIQUE_HEADER)) await queue.addUniqueKey(current, this.feed.poll)
         if (!current.retry_delay_ms) this.#backoffMs = backoffMs
         this.#endings.noteSettings(current)
-        for (const [name, { maxAttempts = 0 }] of this.#plan.jobs ?? []) {
-          if (maxAttempts <= (Number(current.max_attempts) || Infinity)) continue
-          const text = `job ${JSON.stringify(name)} gets only ${current.max_attempts} of its ${maxAttempts} attempts`
-          queue.transport.log(`${text}; raise maxAttempts of queue ${JSON.stringify(queue.name)} with update()`)
-        }
-        return
+        return this.#checkAttempts(Number(current.max_attempts) || Infinity)
       } catch (error) {
         if (!(error instanceof PlimsollError && isTemporary(error))) throw error
         if (!this.feed.poll.stopped.aborted) await queue.transport.pause(queue.path, error, 1_000, this.feed.poll)
       }
+    }
+  }
+
+  /** A worker can give a job fewer attempts than its queue does, but not more. */
+  #checkAttempts(most: number): void {
+    const { queue, jobs = [] } = this.#plan
+    const declared = Number(queue.settings.max_attempts ?? most) || Infinity
+    if (declared < most) this.#maxAttempts = declared
+    for (const [name, { maxAttempts = declared }] of jobs) {
+      if (maxAttempts <= most) continue
+      const text = `job ${JSON.stringify(name)} asks for ${maxAttempts} attempts, but queue ${JSON.stringify(queue.name)} has maxAttempts`
+      throw new PlimsollError('QUEUE_EXISTS', `${text} ${most}; raise that with update(), or ask for fewer`, 409)
     }
   }
 
@@ -185,7 +196,8 @@ export class Consumer {
       lease.onWait = (isWaiting) => places.noteWait(lease, kind, isWaiting)
       lease.onOffer = () => places.offer(lease) && lease.giveWay()
       const message = readMessage(lease, queue.name)
-      const route = this.#plan.route(message)
+      const found = this.#plan.route(message)
+      const route = this.#maxAttempts && !found.maxAttempts ? { ...found, maxAttempts: this.#maxAttempts } : found
       const ended = await new Promise<Settlement>((resolve) => this.#begin(() => resolve(this.#call(lease, message, route))))
       const settlement = await this.#conclude(lease, route, ended)
       places.release(lease, kind)
@@ -204,7 +216,9 @@ export class Consumer {
     if (!isFailure(ended) || lease.isCancelled) return this.#endings.conclude(lease, route, ended)
     const spared = this.#spareUnknown(lease.delivery, ended)
     if (spared !== ended) return spared
-    return this.#endings.conclude(lease, route, lease.givesWay ? { ...ended, ...putBack(Places.turnMs) } : ended)
+    if (lease.givesWay) return this.#endings.conclude(lease, route, { ...ended, ...putBack(Places.turnMs) })
+    // A stop may also have reached the programs that the job has started, as under systemd.
+    return isSignalled().then((isStop) => this.#endings.conclude(lease, route, isStop ? { ...ended, ...GIVE_BACK } : ended))
   }
 
   /** Nothing can end a handler in this process. So its lease is kept while it runs, or it would run beside its retry. */
@@ -317,13 +331,13 @@ export class Consumer {
     }
   }
 
-  /** The work is done, so it is not repeated. A named job's caller learns why it gets no result. */
+  /** The work is done, so it is not repeated. A caller learns why it gets no result. */
   #withoutResult(id: string, reason: string): Settlement {
     const [{ log }, text] = [this.#plan.queue.transport, `the result of message ${id} cannot be kept: ${reason}`]
     // A handler may return anything by chance.
     if (!this.#hasWarnedOfResult) log(`${text} (this is logged once)`)
     this.#hasWarnedOfResult = true
-    return { verb: 'ack', result: this.#plan.backoffMs === undefined ? undefined : JSON.stringify({ [RESULT_ERROR]: cut(text) }) }
+    return { verb: 'ack', result: JSON.stringify({ [RESULT_ERROR]: cut(text) }) }
   }
 }
 

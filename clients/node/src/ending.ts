@@ -36,6 +36,8 @@ function byOwnRules(settlement: Settlement, { maxAttempts = Infinity, retryDelay
 export class Endings {
   /** Those under which hooks are running. */
   readonly leases = new Set<Lease>()
+  isOrdered = false
+  #hasAnswer = false
   #maxAttempts?: number
   #asking?: Promise<void>
   #askedMs = -Infinity
@@ -46,12 +48,15 @@ export class Endings {
   ) {}
 
   noteSettings(settings?: Fields): void {
-    if (settings?.max_attempts !== undefined) this.#maxAttempts = Number(settings.max_attempts) || Infinity
+    this.#hasAnswer ||= Boolean(settings)
+    if (settings?.max_attempts === undefined) return
+    this.#maxAttempts = Number(settings.max_attempts) || Infinity
+    this.isOrdered = Array.isArray(settings.ordering_key) && settings.ordering_key.length > 0
   }
 
-  /** A plain handler's worker has not read the settings yet, and the broker may be away when the handler fails. */
+  /** A plain handler's worker has not read the settings yet, and the broker may be away when they are needed. */
   noteArrival(): void {
-    if (this.#maxAttempts === undefined && this.plan.queue.hooks.onFinalFailure.length > 0) void this.#refresh()
+    if (!this.#hasAnswer) void this.#refresh()
   }
 
   #refresh(): Promise<void> | undefined {

@@ -15,6 +15,9 @@ const RECEIVE_MAX = 32
 // A proxy's page for maintenance may ask for an hour, and the broker be back in a minute.
 const PAUSE_MAX_MS = 30_000
 const END_MS = 2_000
+// Why a receive gets nothing, although messages are ready that will soon be delivered.
+const HELD_BACK = ['throttled', 'in_flight_cap', 'node_in_flight_cap', 'key_in_flight_cap', 'concurrency', 'storage']
+const HELD_BACK_MS = 1_000
 
 interface Open extends Stream {
   name?: string
@@ -83,19 +86,16 @@ export class Feed {
     }))
   }
 
-  /** With `onEmpty` no receive waits. One that brings nothing reports when it was sent. */
+  /** With `onEmpty` a receive waits only for messages that are held back. One that finds none reports when it was sent. */
   async run(onEmpty?: (sentMs: number) => void): Promise<void> {
     try {
       while (!this.poll.stopped.aborted) {
-        const sentMs = now()
         if (this.unsettled >= this.concurrency + this.#extra) await this.#nextSettled()
         else if (this.#isCrowded) await this.#receiveInTurn()
+        else if (onEmpty) await this.#receiveOrReport(onEmpty)
         // A stream's credit is fixed, so it can begin only when all of it is free.
-        else if (!onEmpty && this.unsettled === 0 && sentMs >= this.#streamsFromMs) await this.#followStream()
-        else if (!(await this.#receive(onEmpty ? 0 : POLL_MS)) && onEmpty) {
-          onEmpty(sentMs)
-          await pause(20, this.poll.stopped)
-        }
+        else if (this.unsettled === 0 && now() >= this.#streamsFromMs) await this.#followStream()
+        else await this.#receive(POLL_MS)
       }
     } catch (error) {
       // A stop makes the open poll fail.
@@ -114,7 +114,16 @@ export class Feed {
   #send(verb: string, fields: Fields) {
     const body = JSON.stringify({ ...this.fields, ...fields })
     const request = { path: `${this.queue.path}/${verb}`, body, resultField: 'messages', isStream: verb === 'stream' }
-    return this.queue.transport.send<{ messages: Delivery[] }>(request, new Retry(Infinity, 0, { pauseMaxMs: PAUSE_MAX_MS }), this.poll)
+    const retry = new Retry(Infinity, 0, { pauseMaxMs: PAUSE_MAX_MS })
+    return this.queue.transport.send<{ messages: Delivery[]; reason?: string }>(request, retry, this.poll)
+  }
+
+  async #receiveOrReport(onEmpty: (sentMs: number) => void): Promise<void> {
+    const [sentMs, reason] = [now(), await this.#receive(0)]
+    if (!reason || this.poll.stopped.aborted) return
+    if (HELD_BACK.includes(reason)) return void (await this.#receive(HELD_BACK_MS))
+    onEmpty(sentMs)
+    await pause(20, this.poll.stopped)
   }
 
   async #receiveInTurn(): Promise<void> {
@@ -135,11 +144,12 @@ export class Feed {
     }
   }
 
-  async #receive(waitMs: number, most = RECEIVE_MAX): Promise<boolean> {
+  /** Resolves to the reason if it has brought nothing. */
+  async #receive(waitMs: number, most = RECEIVE_MAX): Promise<string | undefined> {
     const max = Math.min(this.concurrency + this.#extra - this.unsettled, most)
     const { fields } = await this.#send('receive', { wait_ms: waitMs, max })
     for (const delivery of fields.messages) this.#take(delivery)
-    return fields.messages.length > 0
+    return fields.messages.length > 0 ? undefined : (fields.reason ?? 'empty')
   }
 
   #take(delivery: Delivery): void {

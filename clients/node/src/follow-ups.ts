@@ -27,9 +27,13 @@ export function lacksRoom(outcome: unknown): outcome is PlimsollError {
   return outcome instanceof PlimsollError && (outcome.code === 'ERR_LIMITED' || outcome.code === 'QUEUE_FULL')
 }
 
+export function callingJob(): RunningJob | undefined {
+  return handled.getStore() ?? hooked.getStore()
+}
+
 /** The caller's job, if that came from the broker with these addresses. */
 export function publishingJob(urls: string[]): RunningJob | undefined {
-  const job = handled.getStore() ?? hooked.getStore()
+  const job = callingJob()
   return job?.lease.isRunning && job.source.transport.urls.some((url) => urls.includes(url)) ? job : undefined
 }
 

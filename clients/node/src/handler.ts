@@ -113,7 +113,8 @@ export async function call({ handler, failure }: Route, message: Message, lease:
   try {
     // Each promise is costly while a context is tracked, and most handlers return nothing.
     const value = await (aroundJob.length > 0 ? hooked.run({ lease, source }, withHooks) : work())
-    if (isSkipped) return { ...succeeded(value), isSkipped }
+    // As from a hook that returns `next` without calling it.
+    if (isSkipped) return { ...succeeded(await finished(value)), isSkipped }
     return succeeded(value === undefined || aroundJob.length > 0 ? value : await finished(value))
   } catch (error) {
     if (message.cancelled) return CANCELLED

@@ -7,7 +7,8 @@ import { Reject, refuseUnknown } from './errors.js'
 import { Call, fanOut, gather } from './groups.js'
 import { checkRoute, type Route, UnknownJob } from './handler.js'
 import type { FailureHook } from './hooks.js'
-import type { Message } from './message.js'
+import { Lease } from './leases.js'
+import { type Message, readMessage } from './message.js'
 import { Operations, type Shared } from './operations.js'
 import {
   hasHeader,
@@ -62,6 +63,8 @@ export interface Job<Data, Result> {
   readonly name: string
   /** Resolves when the job is on the broker's disk. */
   enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
+  /** Calls the function at once, for a test: without a broker, hooks or `parse`. Its message is a first attempt, with these changes. */
+  run(data: Data, message?: Partial<Message>): Promise<Result>
   /** The job with this data, as the last step or a member of a group. */
   call(data: Data, options?: PublishOptions): Call<Result>
   /** Enqueues a group, and resolves to its last step. A job's retry keeps its complete group, and replaces an incomplete one. */
@@ -75,7 +78,7 @@ type Parse<Value> = (json: any) => Value | Promise<Value>
 
 interface HandlerOptions {
   timeoutMs?: number
-  /** It can only be lower than the queue's. */
+  /** If it is higher than the queue's, the worker does not start. */
   maxAttempts?: number
   /** The delay before the first retry, in place of the queue's. It doubles with each attempt, up to an hour. */
   retryDelayMs?: number
@@ -144,6 +147,8 @@ export class JobQueue extends Queue {
     const enqueueAll = (items: Iterable<Data>, options?: GroupOptions) => this.#enqueueAll(job, items, options)
     const job: Job<Data, Awaited<Result>> = {
       name,
+      run: async (data, changes): Promise<Awaited<Result>> =>
+        await work(data, { ...standIn(this.name, name, data), ...changes } as Delivered),
       enqueue: (data, options) => this.enqueue(name, data, options),
       call: (data, options = {}) => new Call(name, { queue: this.name, line: this.#write(name, data, options) }),
       enqueueAll: enqueueAll as Job<Data, Awaited<Result>>['enqueueAll'],
@@ -258,6 +263,11 @@ function readRules(work: unknown, { timeoutMs, maxAttempts, retryDelayMs, onFina
   if (onFinalFailure !== undefined && typeof onFinalFailure !== 'function') throw new TypeError('onFinalFailure must be a function')
   if (retryDelayMs !== undefined) retryDelayMs = Math.min(timeLimit(retryDelayMs, 'retryDelayMs'), RETRY_DELAY_MAX_MS)
   return { timeoutMs, maxAttempts, retryDelayMs, onFinalFailure }
+}
+
+function standIn(queue: string, job: string, data: unknown): Message {
+  const labels = { headers: { job }, content_type: 'application/json', correlation_id: null, priority: 4, published_ms: Date.now() }
+  return readMessage(new Lease({ id: '0', receipt: '', lease_ms: 0, attempts: 1, payload: toJson(data ?? null), ...labels }, 0), queue)
 }
 
 function readData(message: Message): unknown {

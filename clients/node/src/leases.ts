@@ -118,7 +118,7 @@ export class Lease {
 
 export class Leases {
   readonly #queue: Operations
-  readonly #areStrict: boolean
+  readonly #areStrict: () => boolean
   readonly #held = new Set<Lease>()
   #dueMs = Infinity
   #timer?: NodeJS.Timeout
@@ -131,7 +131,7 @@ export class Leases {
     this.#plan(this.#reportMs)
   }
 
-  constructor(queue: Operations, areStrict: boolean) {
+  constructor(queue: Operations, areStrict: () => boolean) {
     this.#queue = queue
     this.#areStrict = areStrict
   }
@@ -197,9 +197,11 @@ export class Leases {
 
   /** A running job outlasts its lease while the broker is away. Only the broker can tell whether it has lost its message. */
   async #extend(leases: Lease[], lengthMs: number): Promise<void> {
-    const [askedMs, isPerishable] = [now(), (lease: Lease) => this.#areStrict || lease.begunMs === undefined]
+    const [askedMs, isPerishable] = [now(), (lease: Lease) => this.#areStrict() || lease.begunMs === undefined]
     const ends = leases.filter((lease) => isPerishable(lease) || lease.after(1) > askedMs).map((lease) => lease.after(1))
     const endMs = Math.min(...ends, askedMs + lengthMs)
+    // The last try may end a second after the lease, when another worker has the message.
+    const expiry = after(endMs - askedMs, () => this.#expire(leases, askedMs, endMs))
     try {
       await this.#send(leases, new Retry(endMs - askedMs, askedMs, { pauseMaxMs: lengthMs / 6 }), lengthMs)
       for (const lease of leases) lease.sinceMs = askedMs
@@ -210,6 +212,15 @@ export class Leases {
       }
       // The next renewal is due at once.
       await pause(RETRY_MS)
+    } finally {
+      clearTimeout(expiry)
+    }
+  }
+
+  /** One that had run out before it was asked for, as after a blocked event loop, waits for the broker's answer. */
+  #expire(leases: Lease[], askedMs: number, endMs: number): void {
+    for (const lease of this.#areStrict() ? leases : []) {
+      if (lease.isRunning && lease.after(1) > askedMs && lease.after(1) <= endMs) this.#lose(lease, 'it has run out')
     }
   }
 

@@ -3,11 +3,11 @@
 import { Allowance } from './allowance.js'
 import { Batcher, type Results, type Route } from './batch.js'
 import { copied, PlimsollError, Postponed } from './errors.js'
-import { FollowUps, lacksRoom, PAUSE_MAX_MS, publishingJob, type RunningJob, SHOW_MS } from './follow-ups.js'
+import { callingJob, FollowUps, lacksRoom, PAUSE_MAX_MS, publishingJob, type RunningJob, SHOW_MS } from './follow-ups.js'
 import { type Hooks, publishThrough } from './hooks.js'
 import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
 import type { Poll } from './pool.js'
-import { isOutage, isTemporary, Retry } from './retry.js'
+import { isOutage, isTemporary, OUTAGE_MS, Retry } from './retry.js'
 import { now, pause } from './time.js'
 import type { Request, Transport } from './transport.js'
 import { type Fields, timeLimit } from './values.js'
@@ -104,7 +104,8 @@ export class Operations {
   }
 
   async send<Result = Fields>(request: Request, { repeatable = true } = {}, poll?: Poll): Promise<Result> {
-    const retry = new Retry(this.#shared.timeoutMs, now(), { repeatable })
+    const outageMs = poll || request.lane === 'settle' ? undefined : this.#outageMs
+    const retry = new Retry(this.#shared.timeoutMs, now(), { repeatable, outageMs })
     for (;;) {
       try {
         return (await this.transport.send<Result>(request, retry, poll)).fields
@@ -113,6 +114,11 @@ export class Operations {
         retry.renew(now() + this.#shared.timeoutMs, PAUSE_MAX_MS)
       }
     }
+  }
+
+  /** Unless the caller is a job, it may be a web request, which must get its error soon. */
+  get #outageMs(): number | undefined {
+    return this.#shared.hasDeadline || callingJob() ? undefined : OUTAGE_MS
   }
 
   /** Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait. */
@@ -268,13 +274,18 @@ export class Operations {
     let result =
       size > LINE_MAX
         ? new PlimsollError('BODY_TOO_LARGE', `the encoded message has more than ${LINE_MAX} bytes`, 413)
-        : await (job ? this.#addForJob(job, kind, line, size) : this.#publisher(this.#key(kind), {}).add(line.text, size))
+        : await (job ? this.#addForJob(job, kind, line, size) : this.#add(kind, line, size))
     while (job && this.#outlasts(result)) result = afterTry(result.outcomeUnknown, await this.#addForJob(job, kind, line, size))
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
     if (!this.#isCompared) await this.compare()
     const { id, duplicate, resent } = result as Published & { resent?: true }
     if (duplicate && !resent) line.onRepeat?.()
     return { id, duplicate }
+  }
+
+  #add(kind: string, { text }: Line, size: number): Promise<unknown> {
+    const outageMs = this.#outageMs
+    return this.#publisher(this.#key(outageMs ? kind : `patient ${kind}`), { outageMs }).add(text, size)
   }
 
   async #addForJob(job: RunningJob, kind: string, { text, role }: Line, size: number): Promise<unknown> {
@@ -396,13 +407,14 @@ export class Operations {
   }
 
   #batcher(key: string, below: string, send: Route['send'], route: Partial<Route>, allowance?: Allowance): Batcher {
-    const [{ batchers, transport, timeoutMs }, { isFinal, handsOver }] = [this.#shared, route]
+    const [{ batchers, transport, timeoutMs }, { isFinal, handsOver, outageMs }] = [this.#shared, route]
     const onEnd = () => {
       batchers.delete(key)
       route.onEnd?.()
     }
     const batcher =
-      batchers.get(key) ?? new Batcher({ path: this.path + below, transport, timeoutMs, send, allowance, isFinal, handsOver, onEnd })
+      batchers.get(key) ??
+      new Batcher({ path: this.path + below, transport, timeoutMs, outageMs, send, allowance, isFinal, handsOver, onEnd })
     batchers.set(key, batcher)
     return batcher
   }

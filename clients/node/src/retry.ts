@@ -6,6 +6,8 @@ import { copied, PlimsollError } from './errors.js'
 const KEY_LASTS_MS = 240_000
 // Some proxies give up after 15 s.
 export const TRY_MAX_MS = 12_000
+/** Longer than a failover or a restart, and far shorter than a web request may take. */
+export const OUTAGE_MS = 5_000
 
 /** The tries of one request. */
 export class Retry {
@@ -15,8 +17,12 @@ export class Retry {
   readonly #keyed: boolean
   readonly #repeatable: boolean
   #pauseMaxMs: number
+  readonly #outageMs: number
+  #outageEndMs = Infinity
 
-  constructor(timeoutMs: number, startMs: number, { keyed = false, pauseMaxMs = 86_400_000, repeatable = true } = {}) {
+  /** `outageMs` is the limit while the broker is away, from the end of the first try that has found it so. */
+  constructor(timeoutMs: number, startMs: number, { keyed = false, pauseMaxMs = 86_400_000, repeatable = true, outageMs = Infinity } = {}) {
+    this.#outageMs = outageMs
     this.#endMs = startMs + timeoutMs
     this.#keyed = keyed
     this.#repeatable = repeatable
@@ -25,6 +31,11 @@ export class Retry {
 
   get outcomeUnknown(): boolean {
     return this.#outcomeUnknown
+  }
+
+  /** Takes a failed try. An outage counts from the earliest time that it is given. */
+  noteOutage(error: PlimsollError, sinceMs: number): void {
+    this.#outageEndMs = isOutage(error) ? Math.min(this.#outageEndMs, sinceMs + this.#outageMs) : Infinity
   }
 
   /** Leaves out a wait inside the client, unless the broker might forget the key meanwhile. */
@@ -40,22 +51,23 @@ export class Retry {
 
   /** Whether it is too late to begin a try. The last try is due at the very end, and may be a little late. */
   isOverdue(nowMs: number): boolean {
-    return nowMs > this.#endMs + 1_000
+    return this.leftMs(nowMs) < -1_000
   }
 
   leftMs(nowMs: number): number {
-    return this.#endMs - nowMs
+    return Math.min(this.#endMs, this.#outageEndMs) - nowMs
   }
 
   /** How long a try may take, if the broker is asked to wait `waitMs`. A dead connection must leave time for other tries. */
   responseMs(nowMs: number, waitMs = 0): number {
-    return Math.min(Math.max((this.#endMs - nowMs) / 3, 1_000) + waitMs, TRY_MAX_MS)
+    return Math.min(Math.max(this.leftMs(nowMs) / 3, 1_000) + waitMs, TRY_MAX_MS)
   }
 
   /** The pause after a failed try, or null to give up. `jitter` is between 0 and 1. */
   pauseMs(error: PlimsollError, sentMs: number, nowMs: number, jitter: number): number | null {
     this.#outcomeUnknown ||= error.outcomeUnknown
     if (error.outcomeUnknown && this.#keyed) this.#endMs = Math.min(this.#endMs, sentMs + KEY_LASTS_MS)
+    this.noteOutage(error, nowMs)
     const leftMs = this.leftMs(nowMs)
     // Only a rate's hint is exact. Space may come back earlier than the broker expects.
     if (!isTemporary(error) || leftMs <= rateHintMs(error) || (this.#outcomeUnknown && !this.#repeatable)) return null

@@ -6,8 +6,6 @@ import { UnknownJob } from './handler.js'
 import type { Message } from './message.js'
 
 const FLUSH_MS = 2_000
-// The final failures for which no exception of the job has been reported.
-const UNREPORTED = /^(the worker process|the job has used|TimeoutError: the handler|RetryLater|Error: the lease|Error: this worker has no)/
 
 type Tags = Record<string, string | number | undefined>
 
@@ -19,7 +17,7 @@ export interface Sentry {
   flush(timeoutMs: number): PromiseLike<boolean>
 }
 
-/** Sends the exception of each failed attempt, and a message for a job that is dead without one, as after a timeout or a crash. */
+/** Sends the exception of each failed attempt, and a message for each dead job, also after a timeout or a crash. */
 export function reportFailures(client: Client, sentry: Sentry): void {
   if (!sentry?.captureException) throw new TypeError('the second argument must be the module @sentry/node')
   client.aroundJob.unshift((message, next) =>
@@ -35,9 +33,8 @@ export function reportFailures(client: Client, sentry: Sentry): void {
     }),
   )
   client.onFinalFailure.push((message, error) => {
-    const [kind] = UNREPORTED.exec(error) ?? []
     const job = `job ${message.headers.job ?? 'without a name'} of queue ${message.queue}`
-    if (kind) sentry.captureMessage(`${job} is dead: ${error}`, { level: 'error', tags: tagsOf(message), fingerprint: [job, kind] })
+    sentry.captureMessage(`${job} is dead: ${error}`, { level: 'error', tags: tagsOf(message), fingerprint: [job] })
   })
   client.onWorkerStop.push(() => sentry.flush(FLUSH_MS))
 }

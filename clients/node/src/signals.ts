@@ -2,7 +2,7 @@
 
 import { constants } from 'node:os'
 import { common } from './copies.js'
-import { after, now } from './time.js'
+import { after, nextTurn, now } from './time.js'
 import type { Log } from './transport.js'
 
 export const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const
@@ -34,6 +34,12 @@ export const stopOnSignals = common('signals', (stop: () => void, log: Log): (()
     if (workers.size === 0) passOnLater(log, now() + CLEANUP_MS)
   }
 })
+
+/** It lets the event loop poll first, because a signal that has arrived is handled after all other events. */
+export async function isSignalled(): Promise<boolean> {
+  await nextTurn().then(nextTurn)
+  return firstSignalMs !== undefined
+}
 
 /** Keeps only the first listener, now and later. In the worker command, that of a module might exit in the middle of a job. */
 export function dropOtherListeners(): void {

@@ -160,6 +160,7 @@ export class Transport {
         if (error.status === undefined) this.#silentSinceMs ??= begunMs
         tried.add(index)
         this.#noteFailure(turn, this.#pools[index], begunMs, error)
+        retry.noteOutage(error, now())
         if (!this.#addresses.goesOnAtOnce(tried, error) || retry.isOverdue(now())) throw error
         this.announceRetry(request.path, error, 'trying the next address')
       }

@@ -79,7 +79,7 @@ export class Worker {
    * Works until `stop`, SIGTERM or SIGINT, and resolves when the messages in progress are settled.
    *
    * A second signal ends the process at once. With `signals: false` the worker leaves signals to you. With `untilEmpty` it also
-   * resolves when no message is ready or in progress.
+   * resolves when no message is ready or in progress. It waits for those that a throttle holds back.
    * Throws a PlimsollError if retries cannot help, for example if the queue is missing. The worker can then be run again.
    */
   async run({ signals = true, untilEmpty = false } = {}): Promise<void> {

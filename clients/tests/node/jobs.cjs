@@ -47,6 +47,12 @@ jobs.job('next', async () => {
   for (let turn = 0; turn < 2; turn++) await new Promise(setImmediate)
   return hasMetIt
 })
+jobs.job('convert', async () => {
+  const program = spawn('sleep', ['600'])
+  emit({ program: program.pid })
+  throw new Error(`the program ended: ${await once(program, 'exit')}`)
+})
+jobs.job('convert at once', () => execSync(`echo '{"pid":'$PPID',"program":'$$'}'; exec sleep 600`, { stdio: 'inherit' }))
 const leaked = []
 jobs.job('leak', () => emit({ leaks: leaked.push(Buffer.alloc(150 << 20, 1)) }))
 function chatter() {

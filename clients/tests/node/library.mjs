@@ -58,7 +58,7 @@ test('hooks run in order, add headers, and keep the order of a bulk publish', as
 })
 
 test('a careless hook loses no job', async () => {
-  for (const hook of [() => {}, (_, next) => void next()]) {
+  for (const hook of [() => {}, (_, next) => void next(), (_, next) => next]) {
     const { jobs, work } = setUp({ aroundJob: [hook] })
     await jobs.job('a', () => sleep(1).then(() => JSON.parse(''))).enqueue()
     await work()
@@ -86,6 +86,38 @@ test('each way of using a queue reports a setting that it lacks', async () => {
   await client.jobQueue('q', { maxAttempts: 3 }).declare()
   await client.jobQueue('q', { maxAttempts: 4 }).scheduleJob('s', 'a', null, { cron: '@daily' })
   assert.equal(logged.map((line) => /not (\d)/.exec(line)[1]).join(''), '1234')
+})
+
+test('a job can be called directly', async () => {
+  const job = setUp().jobs.job('a', (page, message) => (message.progress(page), [page, message.attempts, message.leaseLost.aborted]))
+  assert.deepEqual([await job.run(7), await job.run(8, { attempts: 2 })], [[7, 1, false], [8, 2, false]])
+})
+
+test('a worker does not start if its queue allows fewer attempts than the code', async () => {
+  const { client, jobs } = setUp()
+  await jobs.declare({ maxAttempts: 2 })
+  for (const [forQueue, forJob] of [[{}, { maxAttempts: 3 }], [{ maxAttempts: 3 }], [{ maxAttempts: 0 }]]) {
+    const asking = client.jobQueue('q', forQueue)
+    asking.job('a', () => {}, forJob)
+    await assert.rejects(client.worker([asking]).run({ untilEmpty: true }), /asks for \w+ attempts, but .* has maxAttempts 2/)
+  }
+})
+
+test('a job gets no more attempts than the code gives its queue', async () => {
+  const { client, jobs } = setUp()
+  await jobs.declare({ maxAttempts: 9 })
+  const asking = client.jobQueue('q', { maxAttempts: 1 })
+  const sent = await asking.job('a', () => JSON.parse('')).enqueue()
+  await client.worker([asking]).run({ untilEmpty: true })
+  assert.equal((await sent.status()).how, 'dead')
+})
+
+test('a result that is too large is an error, also from a plain handler', async () => {
+  const queue = setUp().client.queue('plain')
+  await queue.declare({ resultRetentionMs: 60_000 })
+  const { id } = await queue.publish('')
+  await queue.worker(() => 'a'.repeat(70_000)).run({ untilEmpty: true })
+  await assert.rejects(queue.result(id), { code: 'RESULT_NOT_KEPT', message: /70002 bytes/ })
 })
 
 test('a trace header does not change what is a repeat', async () => {

@@ -3,8 +3,7 @@
 import { format as formatParts, inspect } from 'node:util'
 import { type JobEnd, jobFields } from '../ending.js'
 import { safely } from '../failure.js'
-import { hooked } from '../follow-ups.js'
-import { handled } from '../repeats.js'
+import { callingJob } from '../follow-ups.js'
 import { output, writeError } from '../warn.js'
 import { type Flags, LEVELS } from './flags.js'
 import { writeSynchronously } from './stdio.js'
@@ -36,7 +35,7 @@ export function setUpLog({ logFormat, logLevel }: Flags) {
   }
   const say = (level: Level, message: string, ...cause: unknown[]) => {
     const trace = cause.length > 0 ? safely(() => inspect(cause[0]), undefined) : undefined
-    const job = handled.getStore() ?? hooked.getStore()
+    const job = callingJob()
     write(level, { ...(job?.lease && jobFields(job.source, job.lease)), message }, trace)
   }
   output.warn = (...parts) => say('warning', ...parts)
