@@ -44,6 +44,8 @@ missing() {
         # Debian has a part of what makes virtual environments in a package of its own.
         python3 -c 'import venv, ensurepip' 2>/dev/null || echo python3-venv
         pkg-config --exists fuse3 2>/dev/null || echo libfuse3-dev
+        # The tests of the outbox start servers of their own, whose programs are on no path.
+        compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo postgresql
     } | sort -u
 }
 

@@ -23,6 +23,7 @@ from urllib.request import ProxyHandler, build_opener
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools/testkit/python"))
 
+from postgres import Postgres  # noqa: E402
 from testkit import Broker, Program, clear_environment, until  # noqa: E402
 
 STALL_SECONDS = 300
@@ -61,40 +62,17 @@ def stop(process: "subprocess.Popen[bytes]") -> None:
         process.wait(30)
 
 
-class Database:
-    """It listens only on a socket in its folder."""
-
-    def __init__(self, stack: ExitStack) -> None:
-        self._folder = stack.enter_context(tempfile.TemporaryDirectory(dir="/tmp"))
-        self._programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
-        self._user = None if os.geteuid() else "nobody"
-        if self._user:
-            shutil.chown(self._folder, self._user)
-        for name in [name for name in os.environ if name.startswith("PG")]:
-            del os.environ[name]
-        os.environ.update(PGHOST=self._folder, PGUSER="shop", PGDATABASE="postgres")
-        self.psql = [str(self._programs / "psql"), "-XAtq"]
-        assert self._spawn("initdb", "-D", "data", "-U", "shop", "-A", "trust", "--no-sync").wait() == 0, "initdb failed"
-        self.start()
-        stack.callback(lambda: stop(self.server))
-
-    def _spawn(self, name: str, *words: str) -> "subprocess.Popen[bytes]":
-        quiet = subprocess.DEVNULL
-        return subprocess.Popen([self._programs / name, *words], cwd=self._folder, user=self._user, stdout=quiet, stderr=quiet)
-
-    def start(self) -> None:
-        self.server = self._spawn("postgres", "-D", "data", "-h", "", "-k", self._folder, "-F")
-        until(lambda: self._spawn("pg_isready").wait() == 0)
-
-    def ask(self, query: str) -> str:
-        return run(*self.psql, "-c", query)
-
-
 class Site:
     def __init__(self, program: str, language: str, stack: ExitStack) -> None:
         self._stack, (web, self._work) = stack, COMMANDS[language]
-        self.database, self.broker = Database(stack), stack.enter_context(closing(Broker(program)))
+        for name in [name for name in os.environ if name.startswith("PG")]:
+            del os.environ[name]
+        self.database, self.broker = stack.enter_context(closing(Postgres("the newsletter"))), stack.enter_context(closing(Broker(program)))
+        os.environ.update(self.database.environment)
         self.web, self.worker = self.start(web), self.start(self._work)
+
+    def ask(self, query: str) -> str:
+        return run(self.database.programs / "psql", "-XAtq", "-c", query)
 
     def start(self, command: Sequence[str]) -> Program:
         program = self._stack.enter_context(closing(Program(command, {"PLIMSOLL_URL": self.broker.url, "PORT": "0"})))
@@ -109,13 +87,13 @@ class Site:
             return str(json.load(response)["trace"])
 
     def mails(self) -> int:
-        return int(self.database.ask("select count(*) from mails"))
+        return int(self.ask("select count(*) from mails"))
 
     def children(self) -> list[str]:
         return [pid for path in Path(f"/proc/{self.worker.process.pid}/task").glob("*/children") for pid in path.read_text().split()]
 
     def all_children_wait(self) -> bool:
-        return int(self.database.ask("select count(*) from pg_stat_activity where wait_event = 'PgSleep'")) >= max(len(self.children()), 1)
+        return int(self.ask("select count(*) from pg_stat_activity where wait_event = 'PgSleep'")) >= max(len(self.children()), 1)
 
     def wait(self, condition: Callable[[], bool]) -> None:
         mails, since = 0, time.monotonic()
@@ -140,7 +118,7 @@ class Site:
         self.broker.start()
 
     def restart_database(self) -> None:
-        stop(self.database.server)
+        self.database.stop()
         self.database.start()
 
 
@@ -156,7 +134,7 @@ create trigger gate before insert on mails for each row execute function wait_at
 
 
 def show(site: Site, count: int) -> bool:
-    ask = site.database.ask
+    ask = site.ask
     ask(Path("schema.sql").read_text() + GATE + f"insert into subscribers select generate_series(1, {count})")
     trace, begun = site.request(), time.monotonic()
     for nth, fault in enumerate((site.segfault, site.deploy, site.kill_broker, site.restart_database), 1):
