@@ -1,15 +1,18 @@
 """Python's worker command, and how workers end. With LONG=1 also the cases that take seconds."""
 
+import json
 import os
 import signal
+import socket
 import sys
 import textwrap
 import unittest
+from http.client import HTTPConnection
 from pathlib import Path
 
 from plimsoll_client import Client, PlimsollError
 from python_hosts import OPEN, Host
-from testkit import until
+from testkit import DEADLINE_SECONDS, until
 
 long = unittest.skipUnless(os.environ.get("LONG") == "1", "only with PLIMSOLL_FULL=1")
 JOBS = """
@@ -27,6 +30,15 @@ jobs.job(do), jobs.job(name="brief", timeout_ms=2_000)(do)
 # It holds the GIL, and has started a program.
 STUCK = "say(os.getpid(), subprocess.Popen(['sleep', '600']).pid), sum(range(10**12))"
 ASLEEP = STUCK.replace("sum(range(10**12))", "time.sleep(600)")
+SENTRY = """
+import sentry_sdk
+class Printer(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            raised = event.get("exception", {"values": [{}]})["values"][-1].get("type", "")
+            os.write(1, (__import__("json").dumps([event["logentry"]["message"], raised]) + "\\n").encode())
+sentry_sdk.init("http://key@127.0.0.1/1", transport=Printer)
+"""
 
 
 def is_gone(pid):
@@ -101,6 +113,77 @@ class Command(WithCommand):
         self.assertEqual((worker.line(), worker.exit_code()), ("printed\n", 0))
         self.assertEqual([line[:4] for line in worker.log().splitlines() if "outcome=done" in line], ["own "])
 
+    def test_dict_config_does_not_silence_the_worker(self):
+        text = f"""{JOBS}
+import logging.config
+config = {{"version": 1, "handlers": {{"all": {{"class": "logging.StreamHandler"}}}}, "root": {{"handlers": ["all"]}}}}
+logging.config.dictConfig(config)
+jobs._registry.queue._client.on_worker_start.append(lambda: logging.config.dictConfig(config))
+"""
+        for where in ("--processes=1", "--concurrency=1"):
+            self.do("1 / 0")
+            worker = self.command(where, "--until-empty", text=text)
+            self.assertEqual(worker.exit_code(), 0)
+            self.assertRegex(worker.log(), "(?s)Traceback.*outcome=dead")
+
+    def test_sentry_gets_each_exception_and_each_dead_job_with_its_own_template(self):
+        for where in ("--processes=1", "--concurrency=1"):
+            self.do("1 / 0"), self.do("{}['sku']", "brief")
+            worker = self.command(where, "--until-empty", text=JOBS + SENTRY)
+            events = sorted((template.partition(" job=")[2], raised) for template, raised in (worker.event() for _ in range(4)))
+            failures = [("brief failed on message %s", "KeyError"), ("do failed on message %s", "ZeroDivisionError")]
+            self.assertEqual(events, sorted([*failures, ("brief %s", ""), ("do %s", "")]))
+            self.assertEqual(worker.exit_code(), 0)
+            self.assertRaises(AssertionError, worker.line)
+
+    def test_a_stop_that_reaches_every_process_fails_no_job(self):
+        self.do("say(os.getpid(), (program := subprocess.Popen(['sleep', '600'])).pid), program.wait() and 1 / 0")
+        for where in ("--processes=1", "--concurrency=1"):
+            worker = self.command(where)
+            for pid in dict.fromkeys([worker.process.pid, *worker.event()]):
+                os.kill(pid, signal.SIGTERM)
+            self.assertEqual(worker.exit_code(), 0)
+        self.assertHas(self.ask("GET")["messages"], dead=0, ready=1)
+
+    def test_a_child_above_its_memory_limit_is_replaced_after_its_job(self):
+        sent = [self.do(f"globals().setdefault('leak', []).append(b'a' * ({size} << 20)), os.getpid()") for size in (0, 200, 0, 0)]
+        self.assertEqual(self.command("--processes=1", "--max-memory=150MiB", "--until-empty").exit_code(), 0)
+        first, second, third, fourth = (one.result(0)[1] for one in sent)
+        self.assertTrue(first == second != third == fourth)
+
+    def probed(self, where):
+        """Starts a worker whose job holds the GIL. Returns what asks its liveness check."""
+
+        def probe(path="/healthz", seconds=DEADLINE_SECONDS):
+            connection = self.closing(HTTPConnection(address, timeout=seconds))
+            connection.request("GET", path)
+            return connection.getresponse().status
+
+        with socket.create_server(("127.0.0.1", 0)) as taken:
+            address = f"127.0.0.1:{taken.getsockname()[1]}"
+            self.assertEqual(self.command(where, "--health", address).exit_code(), 1)
+        self.do("say(), sum(range(10**12))")
+        self.command(where, "--health", address).event()
+        return probe
+
+    def test_the_liveness_check_passes_during_a_long_job_and_an_outage(self):
+        probe = self.probed("--processes=1")
+        self.broker.program.pause()
+        self.addCleanup(self.broker.program.resume)
+        self.assertEqual((probe(), probe("/other")), (200, 404))
+
+    def test_the_liveness_check_fails_when_no_lease_can_be_extended(self):
+        probe = self.probed("--concurrency=1")
+        self.assertRaises(TimeoutError, until, lambda: not probe(seconds=1))
+
+    def test_in_an_ordered_queue_a_job_ends_with_its_lease(self):
+        self.queue += " ordered"
+        self.ask("PUT", ordering_key=[{"header": "job"}], lease_ms=3_000, max_attempts=1)
+        self.add(payload=json.dumps({"code": ASLEEP}), job="do")
+        self.proxy(extend=[(502, {}, b"")] * 10_000)
+        pids = self.command("--processes=1").event()
+        until(lambda: all(map(is_gone, pids)))
+
     @long
     def test_a_lost_lease_kills_the_child(self):
         self.ask("PATCH", lease_ms=6_000)
@@ -135,6 +218,7 @@ class Command(WithCommand):
     def test_mistakes_are_named(self):
         cases = [("--processes=257", JOBS, "at most 256"), ("--queue=other", JOBS, "has no jobs"), ("absent", JOBS, "no module")]
         cases += [("--grace=1", "", "no job is defined"), ("--grace=1", f"{JOBS}Client().worker(jobs).run()", "must not run a worker")]
+        cases += [("--max-memory=2G", JOBS, "such as 512MiB"), ("--health=8080", JOBS, "HOST:PORT")]
         for flag, text, said in cases:
             worker = self.command(flag, text=text)
             self.assertNotEqual(worker.exit_code(), 0)

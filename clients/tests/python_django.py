@@ -20,7 +20,7 @@ def sql(text):
         return cursor.description and cursor.fetchone()[0]
 """
 TESTS = """
-import contextlib, datetime, unittest, django.test
+import contextlib, datetime, socket, time, unittest, django.test
 from plimsoll_client.django import on_commit
 from plimsoll_client.testing import FakeBroker
 jobs = client.job_queue("django")
@@ -115,6 +115,31 @@ class Plain(unittest.TestCase):
             client.worker(own).run(until_empty=True)
         self.assertEqual(seen, ["start", "stored", "other"])
 
+    def test_a_refused_job_neither_drops_nor_holds_up_the_others_of_its_transaction(self):
+        brief, seen = Client(timeout_ms=1_000), []
+        mail, payments = brief.job_queue("mail", max_messages=1), brief.job_queue("payments")
+        receipt, charge = mail.job(name="receipt")(lambda: None), payments.job(name="charge")(lambda text: None)
+        receipt.enqueue()
+        with self.assertRaisesRegex(PlimsollError, "QUEUE_FULL"), transaction.atomic():
+            on_commit(receipt).enqueue(), on_commit(charge).enqueue("a"), transaction.on_commit(lambda: seen.append(len(payments.peek())))
+            on_commit(receipt).enqueue(), on_commit(charge).enqueue("b")
+            with contextlib.suppress(ZeroDivisionError), transaction.atomic():
+                on_commit(charge).enqueue("rolled back"), 1 / 0
+        self.assertEqual(([one.json()["text"] for one in payments.peek()], seen), (["a", "b"], [1]))
+        patient = client.job_queue("mail").job(name="receipt")(lambda: None)
+        with transaction.atomic():
+            on_commit(patient).enqueue(), transaction.on_commit(lambda: mail.cancel("1")), on_commit(charge).enqueue("c")
+        self.assertEqual(([one.id for one in mail.peek()], len(payments.peek())), (["2"], 3))
+
+    def test_the_jobs_of_a_transaction_share_their_wait_for_a_broker_that_is_down(self):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            down, began = Client(f"http://127.0.0.1:{closed.getsockname()[1]}"), time.monotonic()
+            with self.assertRaisesRegex(PlimsollError, "CONNECTION_FAILED"), transaction.atomic():
+                for name in "abcdef":
+                    on_commit(down.job_queue(name).job(lambda: None)).enqueue()
+        self.assertLess(time.monotonic() - began, 15)
+
     def test_tasks(self):
         tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
         for broker in (contextlib.nullcontext(), FakeBroker()):
@@ -123,8 +148,9 @@ class Plain(unittest.TestCase):
                 sent = odd.enqueue(), divide.enqueue(6, by=3), divide.enqueue(1, 0), odd.using(run_after=tomorrow).enqueue()
                 self.assertEqual([one.priority for one in queue.peek()], [5, 5, 4])
                 client.worker(queue).run(until_empty=True)
-                _, done, failed, _ = found = [one.task.get_result(one.id) for one in sent]
-                self.assertEqual([one.status for one in found], ["SUCCESSFUL", "SUCCESSFUL", "FAILED", "READY"])
+                unfit, done, failed, _ = found = [one.task.get_result(one.id) for one in sent]
+                self.assertEqual([one.status for one in found], ["FAILED", "SUCCESSFUL", "FAILED", "READY"])
+                self.assertIn("cannot be kept", unfit.errors[0].traceback)
                 self.assertEqual((done.return_value, done.args, done.kwargs, done.attempts), ([2, 1], [6], {"by": 3}, 1))
                 self.assertEqual((failed.errors[0].exception_class, failed.args), (ZeroDivisionError, [1, 0]))
                 for id in ("a", "1:other", "9" + done.id):

@@ -3,6 +3,8 @@
 import asyncio
 import contextvars
 import enum
+import socket
+import sys
 import threading
 from collections import OrderedDict
 from concurrent.futures import BrokenExecutor, ThreadPoolExecutor
@@ -10,16 +12,17 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
+from time import monotonic
 from typing import Annotated, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID
 
 import freezegun
 import time_machine
 from case import Case
-from plimsoll_client import AsyncClient, Client, PlimsollError, current_message
+from plimsoll_client import AsyncClient, Client, Hold, Limit, PlimsollError, Throttle, current_message
 from plimsoll_client.testing import FakeBroker
 from python_command import long
-from testkit import DEADLINE_SECONDS
+from testkit import DEADLINE_SECONDS, until
 
 tenant = contextvars.ContextVar("tenant", default="none")
 Size = enum.IntEnum("Size", "SMALL LARGE")
@@ -167,7 +170,7 @@ class Jobs(Case):
         cases |= {dict[Size, list[UUID]]: {Size.SMALL: [id]}, dict[int, str]: {1: "a"}, tuple[int, UUID]: (1, id)}
         cases |= {NewType("Id", UUID): id, Annotated[UUID, "a"]: id}
         cases |= {Charge | Refund: Refund(), Box[UUID]: Box([id]), Literal[Size.LARGE]: Size.LARGE, list[str | bytes]: ["abcd", b"a"]}
-        cases |= {OrderedDict[str, date]: OrderedDict(a=now.date()), dict[bytes, bytes]: {b"a": "abcd"}, dict[tuple, int]: {(1, 2): 3}}
+        cases |= {OrderedDict[str, date]: OrderedDict(a=now.date()), dict[bytes, bytes]: {b"a": b"abcd"}, dict[tuple, int]: {(1, 2): 3}}
         sent = [self.typed(hint).enqueue(value) for hint, value in cases.items()]
         listed = {"job": str(datetime), "plimsoll-typed": "other, value"}
         from_node = self.jobs.publish_json({"value": "1970-01-01T00:00:00.000Z"}, headers=listed)
@@ -183,17 +186,136 @@ class Jobs(Case):
         for hint, value in {Charge: Refund(), Box: paid, Box[dict]: Box([{1: Decimal(2)}]), float | timedelta: timedelta(1)}.items():
             self.assertRaisesRegex(TypeError, "would arrive", self.typed(hint).enqueue, value)
 
-    def test_plain_json_arrives_as_it_was_sent_whatever_the_annotation(self):
-        unfit = {list[UUID]: ["a"], set[str]: "ab", datetime: 17, Size: 9, tuple[int, int]: [1], bytes: [1], Box: {"a": 1}}
-        fit = {UUID: str(UUID(int=1)), Decimal: 1.5, Path: "a", timedelta: 5, Part: {"price": "1", "parts": []}, dict[int, str]: {"1": "a"}}
-        cases = [(hint, value, value) for hint, value in (unfit | fit).items()]
-        cases += [(time, date.min, "0001-01-01"), (date | str, date.min, "0001-01-01"), (list[Path], ("a",), ["a"])]
+    def test_an_argument_has_its_annotated_type_whoever_has_published(self):
+        id = UUID(int=1)
+        cases = [(UUID, str(id), id), (Decimal, "9.90", Decimal("9.90")), (Path, "a", Path("a")), (timedelta, 5, timedelta(seconds=5))]
+        cases += [(Part, {"price": "1", "parts": []}, Part(Decimal(1), [])), (dict[int, str], {"1": "a"}, {1: "a"}), (float, "1.5", 1.5)]
+        cases += [(int | None, "17", 17), (list[int], [2.0], [2]), (str, 17, "17"), (int | str, "17", "17"), (Box | dict, {}, {})]
+        cases += [(date | str, "0001-01-01", "0001-01-01"), (bool | int | float, 1.0, 1.0), (Literal["all"] | int, "all", "all")]
         for hint, value, arrived in cases:
             with self.subTest(hint):
-                passed_on = self.typed(hint).options(headers={"plimsoll-typed": "value"})
-                sent = passed_on.enqueue(value), self.jobs.publish_json({"value": value}, headers={"job": str(hint)})
+                sent = self.typed(hint).enqueue(value), self.jobs.publish_json({"value": value}, headers={"job": str(hint)})
                 self.work()
                 self.assertEqual([self.jobs.result(one.id, 0) for one in sent], [repr(arrived)] * 2)
+
+    def test_an_argument_that_does_not_fit_is_refused_or_fails_its_job(self):
+        unfit = {list[UUID]: ["a"], set[str]: "ab", datetime: 17, Size: 9, tuple[int, int]: [1], bytes: "abcd", Box: {"a": 1}}
+        for hint, value in (unfit | {int: 1.5, bool: "false", str | None: [], list: "ab", dict: []}).items():
+            with self.subTest(hint), self.assertLogs("plimsoll_client"):
+                self.assertRaisesRegex(TypeError, "does not fit", self.typed(hint).enqueue, value)
+                sent = self.jobs.publish_json({"value": value}, headers={"job": str(hint)})
+                self.work()
+                self.assertIn("'value' does not fit", self.jobs.message_status(sent.id)["error"])
+
+    def test_an_annotation_may_name_a_class_that_does_not_exist_yet(self):
+        if sys.version_info < (3, 14):
+            self.skipTest("such an annotation needs quotes before Python 3.14")
+
+        @self.jobs.job
+        def ship(order: Order, note: Unknown = None):  # noqa: F821
+            return repr(order.id)
+
+        @dataclass
+        class Order:
+            id: UUID
+            note: Unknown = None  # noqa: F821
+
+        sent = ship.enqueue(Order(UUID(int=1)))
+        self.work()
+        self.assertEqual(sent.result(0), repr(UUID(int=1)))
+
+    def test_a_job_that_is_called_directly_has_a_message(self):
+        def export():
+            current_message().progress({"page": 1})
+            return current_message().headers["job"], current_message().stopping.is_set()
+
+        async def export_async():
+            await asyncio.sleep(0)
+            return export()
+
+        self.assertEqual(self.jobs.job(export)(), ("export", False))
+        self.assertEqual(asyncio.run(AsyncClient().job_queue("a").job(export_async)()), ("export_async", False))
+        self.assertRaisesRegex(LookupError, "no job", export)
+
+    def test_an_async_hook_that_does_not_await_next_acknowledges_nothing(self):
+        async def hook(_message, next):
+            next().close()
+
+        async def job(): ...
+
+        client = AsyncClient(self.broker.url, around_job=[hook])
+        jobs = client.job_queue(self.queue, max_attempts=1)
+        sent = asyncio.run(jobs.job(job).enqueue())
+        with self.assertLogs("plimsoll_client"):
+            asyncio.run(client.worker(jobs).run(until_empty=True))
+        self.assertRaisesRegex(PlimsollError, "is dead.*next", self.jobs.result, sent.id, 0)
+
+    def test_a_worker_does_not_start_if_its_queue_allows_fewer_attempts_than_the_code(self):
+        self.ask("PUT", max_attempts=2)
+        for of_queue, of_job in (({}, {"max_attempts": 3}), ({"max_attempts": 3}, {}), ({"max_attempts": 0}, {})):
+            jobs = self.client.job_queue(self.queue, **of_queue)
+            jobs.job(**of_job)(lambda: None)
+            with self.assertRaisesRegex(PlimsollError, "asks for .* attempts, but .* has max_attempts 2"):
+                self.client.worker(jobs).run(until_empty=True)
+
+    def test_a_job_gets_no_more_attempts_than_the_code_allows(self):
+        self.ask("PUT", max_attempts=9, retry_delay_ms=1)
+        with self.assertLogs("plimsoll_client"):
+            sent = self.jobs.job(lambda: 1 / 0).enqueue()
+            until(lambda: self.work() or sent.status()["how"])
+        self.assertHas(sent.status(), how="dead", attempts=2)
+
+    def test_a_result_that_is_too_large_is_an_error_also_from_a_plain_handler(self):
+        self.ask("PUT", result_retention_ms=600_000)
+        queue, id = self.client.queue(self.queue), self.add()
+        with self.assertLogs("plimsoll_client"):
+            queue.worker(lambda _: "a" * 70_000).run(until_empty=True)
+        self.assertRaisesRegex(PlimsollError, "RESULT_NOT_KEPT.*70002 bytes", queue.result, id, 0)
+
+    def test_until_empty_waits_for_throttled_and_held_jobs(self):
+        def job():
+            if next(holds, False):
+                raise Hold(300)
+
+        holds = iter([False, False, True])
+        self.jobs.job(job).enqueue_all([{}] * 3)
+        self.client.worker(self.jobs, throttles=[Throttle("api", [Limit(1, 500)])]).run(until_empty=True)
+        self.assertHas(self.ask("GET")["totals"], acked=3)
+
+    def test_in_an_ordered_queue_an_async_handler_ends_with_its_lease(self):
+        async def handle(_message):
+            try:
+                await asyncio.sleep(DEADLINE_SECONDS)
+            except asyncio.CancelledError:
+                stopped.append(True)
+            worker.stop()
+
+        self.ask("PUT", ordering_key=[{"header": "do"}], lease_ms=2_000)
+        self.add()
+        stopped, proxy = [], self.proxy(extend=[(502, {}, b"")] * 10_000)
+        worker = AsyncClient(proxy.url).queue(self.queue).worker(handle)
+        with self.assertLogs("plimsoll_client"):
+            asyncio.run(worker.run())
+        self.assertEqual(stopped, [True])
+
+    def test_only_an_outage_ends_the_calls_of_a_web_request_after_a_few_seconds(self):
+        def seconds_to_fail(call, *arguments):
+            began = monotonic()
+            self.assertRaisesRegex(PlimsollError, "CONNECTION_FAILED", call, *arguments)
+            return monotonic() - began
+
+        with socket.socket() as closed, ThreadPoolExecutor(5) as threads, self.assertLogs("plimsoll_client"):
+            closed.bind(("127.0.0.1", 0))
+            url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+            job = Client(url).job_queue("a").job(lambda: None)
+            calls = [(job.enqueue,), (Client(url).queue("a").publish_all, ["a"] * 5_000), (lambda: job.enqueue_all([], then=job.call()),)]
+            calls += [(lambda: asyncio.run(AsyncClient(url).queue("a").publish("a")),), (Client(url, timeout_ms=8_000).queue("a").status,)]
+            waits = [threads.submit(seconds_to_fail, *call) for call in calls]
+            self.ask("PUT")
+            away, full = (503, {}, b""), (429, {"Retry-After": "6"}, b'{"code":"QUEUE_FULL","message":"full"}')
+            self.assertEqual(Client(self.proxy(messages=[away, full, away]).url).queue(self.queue).publish("a").id, "1")
+        for wait, least in zip(waits, (5, 5, 5, 5, 8), strict=True):
+            self.assertTrue(least - 0.1 < wait.result() < 15, wait.result())
 
     def test_a_model_keeps_its_class_and_unset_fields_and_its_sets_have_one_order(self):
         from pydantic import AwareDatetime, Field, RootModel, create_model

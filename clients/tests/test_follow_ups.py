@@ -74,7 +74,7 @@ class Anywhere:
         make_room()
         self.assertEqual(self.texts(worker, 5), ["commit", *["begin", "commit"] * 2])
         until(lambda: "gives way to another job" in worker.log())
-        self.assertNotIn("handler failed", worker.log())
+        self.assertNotIn("failed on message", worker.log())
         self.assertDone(*waiting)
 
     def test_a_job_does_not_give_way_to_one_of_its_name(self):

@@ -27,7 +27,8 @@ class Jobs(Case):
         self.assertEqual([waiting.event(), waiting.event()], [{"value": value}, {"value": 0}])
         self.assertHas(waiting.event()["details"], how="dead", error="not a job")
         # A plain handler's message is acknowledged, whatever it returns.
-        self.assertEqual([waiting.event(), waiting.event()["code"]], [{"value": None}, "MESSAGE_NOT_FOUND"])
+        self.assertHas(unfit := waiting.event(), code="RESULT_NOT_KEPT")
+        self.assertEqual([unfit["details"]["how"], waiting.event()["code"]], ["acked", "MESSAGE_NOT_FOUND"])
         until(lambda: "cannot be kept" in worker.log())
         self.ask("PATCH", result_retention_ms=0)
         self.assertHas(self.calls(["result", self.add("answer", "1"), {}])[0], code="RESULT_NOT_KEPT")

@@ -24,10 +24,16 @@ once_for_python = unittest.skipIf(CLIENT == "asyncio" and not IS_FULL, "with asy
 class Life(Case):
     def setUp(self):
         super().setUp()
-        self.ask("PATCH", result_retention_ms=600_000, max_attempts=1, retry_delay_ms=1)
-        source = Path(__file__).parent / ("node/life.mjs" if LANGUAGE == "node" else "life.py")
-        self.module = Path(self.file(source.read_text(), SUFFIX))
+        self.ask("PATCH", result_retention_ms=600_000, retry_delay_ms=1)
+        self.allow_attempts(1)
         self.environment.update(QUEUE=self.queue, PYTHONPATH=str(DRIVER.parent))
+
+    def allow_attempts(self, most):
+        """The application then lacks the jobs that ask for more, because they would keep its worker from starting."""
+        self.ask("PATCH", max_attempts=most)
+        lines = (Path(__file__).parent / ("node/life.mjs" if LANGUAGE == "node" else "life.py")).read_text().splitlines(keepends=True)
+        kept = (line for line in lines if all(int(asked) <= most for asked in re.findall(r"(?i)max_?attempts\W+(\d+)", line)))
+        self.module = Path(self.file("".join(kept), SUFFIX))
 
     def command(self, *flags):
         if LANGUAGE == "node":
@@ -49,7 +55,7 @@ class Life(Case):
         return events
 
     def run_jobs(self, *flags):
-        self.ask("PATCH", max_attempts=2)
+        self.allow_attempts(2)
         self.enqueue("plain", "log", HOSTILE), self.enqueue("twice", "fail", HOSTILE), self.add(payload="hook")
         self.add(job=HOSTILE), self.enqueue("plain", "later")
         worker = self.command("--unknown-job-wait=0", *flags)
@@ -85,18 +91,15 @@ class Life(Case):
 
     def test_a_job_that_a_hook_has_skipped_is_not_logged_as_done(self):
         self.environment["SKIPS"] = "1"
-        how, outcome = ("dead", "dead") if LANGUAGE == "node" else ("acked", "skipped")
         for where in ("--processes=1", "--concurrency=1"):
             ids = [self.enqueue("plain", do) for do in ("skip", "", "forget")]
             self.events(worker := self.command(where, "--until-empty"))
-            self.assertEqual([self.outcome(id)["how"] for id in ids], ["acked", "acked", how])
+            self.assertEqual([self.outcome(id)["how"] for id in ids], ["acked", "acked", "dead"])
             self.assertEqual(self.outcome(ids[0])["result"], "cached")
-            self.assertEqual(re.findall(r"outcome=(\w+)", worker.log()), ["skipped", "done", outcome])
+            self.assertEqual(re.findall(r"outcome=(\w+)", worker.log()), ["skipped", "done", "dead"])
 
     @once_for_python
     def test_an_outage_is_one_warning_with_reminders_and_a_line_at_its_end(self):
-        # The worker then has no warning about its jobs' attempts.
-        self.ask("PATCH", max_attempts=99)
         self.environment.update(MORE_QUEUES="9", REMINDER_MS="1000")
         worker = self.command("--concurrency=1", "--log-level=warning")
         self.outcome(self.enqueue("plain"))
@@ -179,7 +182,8 @@ class Life(Case):
 
     @also_on_fake
     def test_a_job_has_its_own_attempts_back_off_and_hook_and_a_handler_gets_the_nameless(self):
-        self.ask("PATCH", max_attempts=5, retry_delay_ms=600_000)
+        self.allow_attempts(99)
+        self.ask("PATCH", retry_delay_ms=600_000)
         crashed = self.enqueue("twice")
         for _ in range(2):
             self.ask("POST", "/nack", receipt=self.ask("POST", "/receive")["messages"][0]["receipt"], delay_ms=0)
@@ -191,14 +195,22 @@ class Life(Case):
         self.assertHas(self.outcome(twice), how="dead", attempts=2)
         self.assertEqual([self.outcome(id)["result"] for id in (plain, nameless)], [True, "WEBHOOK"])
         self.assertHas(self.ask("GET", f"/messages/{patient}/result"), state="delayed", attempts=1)
-        self.assertIn("gets only 5 of its 99 attempts", worker.log())
         self.assertIn("the hook is broken", worker.log())
         [schedule] = self.calls(["schedule", "one", {}])
         self.assertHas(schedule["value"]["message"], payload='{"do":"log"}', headers={"job": "plain"})
 
+    def test_a_worker_whose_job_asks_for_more_attempts_than_its_queue_has_does_not_start(self):
+        self.allow_attempts(99)
+        self.ask("PATCH", max_attempts=5)
+        self.enqueue("plain")
+        worker = self.command("--concurrency=1", "--until-empty")
+        self.assertEqual(worker.exit_code(), 1)
+        self.assertIn("asks for 99 attempts", worker.log())
+        self.assertHas(self.ask("GET")["totals"], delivered=0)
+
     @once_for_python
     def test_a_worker_has_a_name_and_a_job_waits_for_its_own_delay(self):
-        self.ask("PATCH", max_attempts=2)
+        self.allow_attempts(99)
         id, worker = self.enqueue("patient", "fail"), self.program(self.module, "embedded")
         self.events(worker)
         self.assertGreater(self.ask("GET", f"/messages/{id}")["until_ms"], time.time() * 1_000 + 3_000_000)

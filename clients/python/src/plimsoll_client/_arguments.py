@@ -1,7 +1,4 @@
-"""Carries a job's arguments as plain JSON, and gives them the types of its annotations again. A payload never names a type.
-
-Only what the publisher has converted is converted back. A job that is sent text for a `UUID` may rely on getting text.
-"""
+"""Carries a job's arguments as plain JSON, and gives them the types of its annotations again. A payload never names a type."""
 
 import base64
 import inspect
@@ -16,15 +13,19 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
+from importlib import import_module
 from pathlib import Path, PurePath
 from typing import Any, get_args, get_origin
-from urllib.parse import quote, unquote
+from urllib.parse import quote
 from uuid import UUID
 
 from ._plain import is_json, is_same, plain
 from ._values import to_json
 
 Reader = Callable[[Any], Any]
+
+# From Python 3.14 on, an annotation needs no quotes around a name that does not exist yet.
+UNRESOLVED = import_module("annotationlib").Format.FORWARDREF if sys.version_info >= (3, 14) else None
 
 # A module may import these only for its type checker.
 USUAL_NAMES = {**vars(typing), **{kind.__name__: kind for kind in (date, datetime, time, timedelta, Decimal, Path, UUID)}}
@@ -36,13 +37,26 @@ SCALARS: dict[type, Reader] = {
     timedelta: lambda seconds: timedelta(seconds=seconds),
     Decimal: lambda value: Decimal(str(value)),
     UUID: UUID,
-    bytes: lambda value: value if isinstance(value, str) else base64.b64decode(value["base64"], validate=True),
+    bytes: lambda value: base64.b64decode(value["base64"], validate=True),
+    # Other languages may write an id as text or as a number, and 2 as 2.0.
+    int: lambda value: value if isinstance(value, int) else int(str(value).removesuffix(".0")),
+    float: lambda value: value if isinstance(value, int) else float(value),
+    str: lambda value: str(value) if type(value) in (int, float) else _instance(str, value),
+    bool: lambda value: _instance(bool, value),
 }
 # At run time these are not subclasses of what they stand for.
 PYDANTIC_DATES = {"PastDate": date, "FutureDate": date, **{f"{one}Datetime": datetime for one in ("Aware", "Naive", "Past", "Future")}}
 LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 COLLECTIONS: dict[object, type] = {**dict.fromkeys(LISTS, list), set: set, abc.Set: set, frozenset: frozenset, tuple: tuple}
 MAPPINGS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, OrderedDict, Counter)
+
+
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    return inspect.signature(function, **{"annotation_format": UNRESOLVED} if UNRESOLVED else {})
+
+
+def _annotations_of(kind: type) -> dict[str, Any]:
+    return inspect.get_annotations(kind, **{"format": UNRESOLVED} if UNRESOLVED else {})
 
 
 class Fields:
@@ -57,9 +71,9 @@ class Fields:
         """Made at the first use, when later classes of the module exist. The name "**" stands for all others."""
         owner = self._owner
         if isinstance(owner, type):
-            hints = {name: (hint, base) for base in reversed(owner.__mro__) for name, hint in inspect.get_annotations(base).items()}
+            hints = {name: (hint, base) for base in reversed(owner.__mro__) for name, hint in _annotations_of(base).items()}
         else:
-            parameters = inspect.signature(owner).parameters.values()
+            parameters = signature_of(owner).parameters.values()
             hints = {"**" if one.kind == one.VAR_KEYWORD else one.name: (one.annotation, owner) for one in parameters}
         return {name: _filled(_resolved(*pair), self._variables) for name, pair in hints.items()}
 
@@ -69,7 +83,7 @@ class Fields:
         return readers if any(readers.values()) else {}
 
     def write(self, values: dict[str, Any]) -> tuple[dict[str, Any], str]:
-        """Also lists those that it has converted. Raises TypeError for what cannot travel."""
+        """Also lists those that it has converted, for workers before 0.5.0. Raises TypeError for what cannot travel."""
         written = {}
         for name, value in values.items():
             if not is_json(value) and self._reader_of(name):
@@ -78,21 +92,18 @@ class Fields:
                 except TypeError as unfit:
                     # Dates and tuples can also travel without their types.
                     try:
-                        to_json(value)
+                        self.read({name: json.loads(to_json(value))})
                     except TypeError:
                         raise unfit from unfit.__cause__
+            else:
+                # A value that does not fit fails here, and not later in a worker.
+                self.read({name: value})
         return ({**values, **written}, ",".join(map(quote, written))) if written else (values, "")
 
     def _write_exactly(self, name: str, value: object) -> object:
         if not is_same(value, self.read({name: (written := plain(value))})[name]):
             raise TypeError(f"{name!r} would arrive as another class or value; its annotation must describe it exactly")
         return written
-
-    def read_listed(self, values: dict[str, Any], listed: str | None) -> dict[str, Any]:
-        if not listed:
-            return values
-        names = (unquote(name.strip()) for name in listed.split(","))
-        return {**values, **self.read({name: values[name] for name in names if name in values})}
 
     def read(self, values: dict[str, Any]) -> dict[str, Any]:
         if not self._readers:
@@ -134,14 +145,14 @@ def _read(reader: Reader | None, value: object) -> Any:
     return reader(value) if reader and value is not None else value
 
 
-def _listed(value: object) -> list[Any]:
-    if not isinstance(value, list):
-        raise TypeError(f"expected a list, not {type(value).__name__}")
+def _instance(kind: type, value: object) -> Any:
+    if not isinstance(value, kind):
+        raise TypeError(f"expected {kind.__name__}, not {type(value).__name__}")
     return value
 
 
 def _reader(hint: Any, aliases: tuple[object, ...] = ()) -> Reader | None:
-    """None if JSON's own value is the right one, or the type is unknown."""
+    """None if any value will do, or the type is unknown."""
     kind, inner = get_origin(hint) or hint, get_args(hint)
     # A NewType, or an alias, which may contain itself.
     if meant := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
@@ -156,14 +167,13 @@ def _reader(hint: Any, aliases: tuple[object, ...] = ()) -> Reader | None:
     if not isinstance(kind, type):
         return None
     if kind is tuple and inner and inner[-1] is not ...:
-        return lambda items: tuple(_read(*pair) for pair in zip(readers, _listed(items), strict=True))
+        return lambda items: tuple(_read(*pair) for pair in zip(readers, _instance(list, items), strict=True))
     first, second = (*readers, None, None)[:2]
     if make := COLLECTIONS.get(kind):
-        return (lambda items: make(_read(first, item) for item in _listed(items))) if first or make is not list else None
+        return lambda items: make(_read(first, item) for item in _instance(list, items))
     if kind in MAPPINGS:
         read_key, mapping = _key_reader(inner[0], first) if inner else None, kind if kind in (OrderedDict, Counter) else dict
-        if read_key or second or mapping is not dict:
-            return lambda items: mapping({_read(read_key, key): _read(second, item) for key, item in items.items()})
+        return lambda items: mapping({_read(read_key, key): _read(second, item) for key, item in items.items()})
     if kind.__module__ == "pydantic.types":
         kind = PYDANTIC_DATES.get(kind.__name__, kind)
     return SCALARS.get(kind) or _class_reader(kind, Fields(hint))
@@ -172,9 +182,7 @@ def _reader(hint: Any, aliases: tuple[object, ...] = ()) -> Reader | None:
 def _key_reader(hint: Any, reader: Reader | None) -> Reader | None:
     """A key that is not text travels as the text of its JSON."""
     kind = get_origin(hint) or getattr(hint, "__supertype__", hint)
-    if kind is bytes:
-        return lambda key: _read(reader, json.loads(key)) if key.startswith('{"base64":') else key
-    if isinstance(kind, type) and issubclass(kind, int | float | tuple):
+    if isinstance(kind, type) and issubclass(kind, int | float | tuple | bytes):
         return lambda key: _read(reader, json.loads(key))
     return reader
 
@@ -185,7 +193,7 @@ def _class_reader(kind: Any, fields: Fields) -> Reader | None:
     if hasattr(kind, "model_validate_json"):
         return lambda value: kind.model_validate_json(to_json(value))
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
-        return lambda items: kind(**fields.read(dict(zip(kind._fields[: len(items)], _listed(items), strict=True))))
+        return lambda items: kind(**fields.read(dict(zip(kind._fields[: len(items)], _instance(list, items), strict=True))))
     if hasattr(kind, "__dataclass_fields__"):
         return lambda values: kind(**fields.read(values))
     return fields.read if hasattr(kind, "__required_keys__") else None
@@ -193,17 +201,19 @@ def _class_reader(kind: Any, fields: Fields) -> Reader | None:
 
 def _read_union(hints: tuple[Any, ...], readers: list[Reader | None], classes: list[Fields | None], value: object) -> object:
     """A member that JSON has comes first, so that text stays text. Then the first that gives the same JSON again, or that fits."""
-    for hint, reader in zip(hints, readers, strict=True):
-        kind = get_origin(hint) or hint
-        kinds = (Any, object, type(value), *{list: LISTS, dict: MAPPINGS, int: (float,)}.get(type(value), ()))
-        if not reader and (kind in kinds or (kind is typing.Literal and value in get_args(hint))):
-            return value
+    unread = [hint for hint, reader in zip(hints, readers, strict=True) if not reader and hint is not types.NoneType]
+    if any(hint in (Any, object) or (get_origin(hint) is typing.Literal and value in get_args(hint)) for hint in unread):
+        return value
     fitting = []
     is_other = [bool(fields and isinstance(value, dict) and fields.has_other_tag(value)) for fields in classes]
     for _, reader in sorted(zip(is_other, readers, strict=True), key=lambda pair: pair[0]):
         if reader:
             with suppress(Exception):
                 fitting.append(reader(value))
+    if any(is_json(one) and to_json(one) == to_json(value) for one in fitting):
+        return value
     if not fitting:
+        if any(get_origin(hint) is not typing.Literal for hint in unread):
+            return value  # It may be of the unknown type.
         raise TypeError("it is none of the union's types")
     return next((one for one in fitting if plain(one) == value), fitting[0])

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from . import _cron
+from . import _cron, _io
 from ._cron import ScheduledJob, ScheduleOptions
+from ._follow_ups import within
 from ._groups import Call
-from ._io import wait
 from ._jobs import BaseJob, Calls, FailureOptions, H, Registry, plans
-from ._message import Message
+from ._message import Message, handled
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 C = TypeVar("C")
+
+
+async def wait(call: Coroutine[Any, Any, R]) -> R:
+    """A job's call is more patient than others, so the I/O thread must know the job."""
+    return await _io.wait(within(handled.get(None), lambda _: call)(None))
 
 
 class AsyncClient(BaseClient):
@@ -215,7 +220,7 @@ class AsyncJob(BaseJob, Generic[P, R, C]):
     """As `Job`. R is the job's result, and C what a direct call returns."""
 
     def __call__(self, *positional: P.args, **named: P.kwargs) -> C:
-        return cast(C, self._function(*positional, **named))
+        return cast(C, self._run_here(positional, named))
 
     def options(self, **options: Unpack[PublishOptions]) -> AsyncJob[P, R, C]:
         return self._with(options)

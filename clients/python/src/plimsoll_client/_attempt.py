@@ -118,12 +118,12 @@ class Attempt:
                 self._set_timer(self._timer.when() * 1_000 - since_ms)
         self._on_wait(begins)
 
-    def _on_lost(self, reason: str) -> None:
+    def _on_lost(self, reason: str, is_strict: bool) -> None:
         if self._child and self._lease.lost.is_cancelled:
             self._child.interrupt(CANCELLED, CANCEL_SIGNAL)
         elif self._child:
             self.interrupt(Settlement("nack", {"error": f"the lease was lost: {reason}"}))
-        elif self._lease.lost.is_cancelled and self._runners.loop and self.running:
+        elif (is_strict or self._lease.lost.is_cancelled) and self._runners.loop and self.running:
             # The nack waits for the handler's end, because it frees the message's keys.
             self._runners.loop.interrupt(self.running)
 

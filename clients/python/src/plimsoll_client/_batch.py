@@ -12,7 +12,7 @@ from ._io import io_loop, resolve, spawn
 from ._lone import SentLine
 from ._process import now_ms
 from ._response import read_error, unexpected
-from ._retry import Retry, is_temporary
+from ._retry import Patience, Retry, is_outage, is_temporary
 from ._transport import BRIEF_MS, Reply
 from ._turns import Place, Turns
 from ._waits import caller, flush_warnings, sleep
@@ -64,18 +64,19 @@ class Batcher:
         self,
         on_pause: Callable[[PlimsollError, float], None],
         send: Send,
-        timeout_ms: float,
+        patience: Patience,
         allowance: Allowance | None,
         on_end: Callable[["Batcher"], object],
         is_final: IsFinal,
     ) -> None:
         """Only publishes have an `allowance`. An error that `is_final` is not retried."""
         self._is_final = is_final
-        self._on_pause, self._send, self._timeout_ms, self._on_end = on_pause, send, timeout_ms, on_end
+        self._on_pause, self._send, self._patience, self._on_end = on_pause, send, patience, on_end
         self._allowance, self._is_keyed = allowance or Allowance(), bool(allowance)
         self._submissions: dict[Submission, list[Item]] = {}
         self._most = ITEMS_MAX
         self._failing_since_ms: float | None = None
+        self._away_since_ms: float | None = None
         self._resume_ms = 0.0
         self._turns = Turns(1)
         self._task: asyncio.Task[None] | None = None
@@ -184,7 +185,7 @@ class Batcher:
         has_waited = False
         while item := next(self._waiting(), None):
             # A longer wait is left to the broker to refuse, with its reason.
-            limit_ms = item.retry.left_ms(now_ms()) if item.retry else self._timeout_ms
+            limit_ms = item.retry.left_ms(now_ms()) if item.retry else self._patience.timeout_ms
             if not 0 < (wait_ms := self._allowance.wait_ms(cost(len(item.data)), now_ms())) < limit_ms:
                 break
             await sleep(wait_ms)
@@ -237,6 +238,8 @@ class Batcher:
 
     def _settle(self, batch: list[Item], results: list[Any], sent_ms: float) -> None:
         again: list[tuple[PlimsollError, float]] = []
+        last = results[-1]
+        self._away_since_ms = (self._away_since_ms or now_ms()) if isinstance(last, PlimsollError) and is_outage(last) else None
         for item, result in zip(batch, results, strict=True):
             if not isinstance(result, PlimsollError):
                 self._failing_since_ms = None
@@ -246,7 +249,6 @@ class Batcher:
             elif (pause_ms := self._judge(item, result, sent_ms)) is not None:
                 again.append((result, pause_ms))
                 item.unanswered_ms = None
-        last = results[-1]
         if isinstance(last, PlimsollError) and is_temporary(last):
             self._allowance.note_refusal(last)
             self._failing_since_ms = self._failing_since_ms or sent_ms
@@ -267,6 +269,7 @@ class Batcher:
     def _judge(self, item: Item, error: PlimsollError, sent_ms: float) -> float | None:
         """Returns the pause before the item's next try, or gives it up."""
         retry = self._retry(item, sent_ms)
+        retry.note_outage(error, max(self._away_since_ms or now_ms(), item.submission.added_ms))
         pause_ms = None if self._is_final(error, retry) else retry.pause_ms(error, sent_ms, now_ms(), random.random())
         if pause_ms is None:
             self._resolve(item, retry.final(copied(error)))
@@ -274,7 +277,7 @@ class Batcher:
 
     def _retry(self, item: Item, sent_ms: float) -> Retry:
         start_ms = item.submission.start_ms or max(item.submission.added_ms, self._failing_since_ms or sent_ms)
-        item.retry = item.retry or Retry(self._timeout_ms, start_ms, keyed=self._is_keyed)
+        item.retry = item.retry or Retry(self._patience.timeout_ms, start_ms, keyed=self._is_keyed, outage_ms=self._patience.outage_ms)
         return item.retry
 
 

@@ -22,7 +22,7 @@ from ._command import load
 from ._consumer import Plan
 from ._follow_ups import RunningJob
 from ._handler import ACK, Awaiting, Interrupted, Settlement, awaited, call_in_thread, failed, succeeded
-from ._io import log
+from ._io import logger
 from ._life import failure_route, worker_hooks
 from ._message import Event, Message, Running
 from ._signals import ignore_signals
@@ -92,7 +92,7 @@ def main() -> None:
     # One loop for all jobs and hooks, because their pools of connections belong to it.
     loop = asyncio.new_event_loop() if any(client._is_async for client in clients) else None
     # A hook's error goes through the log, which escapes its text.
-    sys.excepthook = lambda _kind, error, _trace: log.error("the worker process has failed", exc_info=error)
+    sys.excepthook = lambda _kind, error, _trace: logger().error("the worker process has failed", exc_info=error)
     with worker_hooks(clients, lambda value: loop and loop.run_until_complete(awaited(value))), suppress(ConnectionError):
         # The modules and hooks may have set handlers of their own.
         ignore_signals()

@@ -135,6 +135,11 @@ class Child(asyncio.Protocol):
         self.is_retired = True
         self._end()
 
+    def resident_bytes(self) -> int:
+        with suppress(OSError), open(f"/proc/{self._process.pid}/statm") as pages:
+            return int(pages.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return 0
+
     async def wait(self) -> str:
         """Returns how the process has ended."""
         # A process that C code has forked may keep the socket open.
@@ -201,8 +206,8 @@ class Child(asyncio.Protocol):
 class Children:
     """The processes of one run. All its queues share them."""
 
-    def __init__(self, command: Command, count: int, max_jobs: int | None) -> None:
-        self._command, self._count, self._max_jobs = command, count, max_jobs
+    def __init__(self, command: Command, count: int, max_jobs: int | None, max_bytes: float | None) -> None:
+        self._command, self._count, self._max_jobs, self._max_bytes = command, count, max_jobs, max_bytes
         self.places = Places(count, lambda: sum(child.is_ready and not child.ending.done() for child in self._all))
         self._all: set[Child] = set()
         self._idle: list[Child] = []
@@ -227,6 +232,9 @@ class Children:
 
     def offer(self, child: Child) -> None:
         if child.jobs == self._max_jobs:
+            child.retire()
+        elif self._max_bytes and child.jobs and (size := child.resident_bytes()) > self._max_bytes:
+            warn(f"a worker process is replaced, because it has {size >> 20} MiB")
             child.retire()
         if child.ending.done():
             return

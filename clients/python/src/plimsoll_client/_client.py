@@ -243,7 +243,7 @@ class Job(BaseJob, Generic[P, R]):
     """A function that workers run. Calling it runs it here."""
 
     def __call__(self, *positional: P.args, **named: P.kwargs) -> R:
-        return cast(R, self._function(*positional, **named))
+        return cast(R, self._run_here(positional, named))
 
     def options(self, **options: Unpack[PublishOptions]) -> Job[P, R]:
         """The same job, enqueued with these options."""

@@ -4,9 +4,10 @@ import argparse
 import asyncio
 import dataclasses
 import json
-import logging
 import os
+import re
 import signal
+import socket
 import sys
 import threading
 from collections.abc import Awaitable, Sequence
@@ -16,12 +17,14 @@ from . import _log
 from ._children import EXIT_MS, CannotStart, Children, Command
 from ._consumer import worker_name
 from ._errors import PlimsollError
+from ._io import logger
 from ._jobs import Registry, plans
 from ._options import WorkerOptions
 from ._signals import NUMBERS
 from ._worker import AsyncWorker, BaseWorker, Worker
 
 PROCESSES_MAX = 256
+UNITS = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "KB": 10**3, "MB": 10**6, "GB": 10**9}
 
 
 def load(modules: Sequence[str], queues: Sequence[str]) -> list[Registry]:
@@ -52,6 +55,21 @@ def load(modules: Sequence[str], queues: Sequence[str]) -> list[Registry]:
     return [registry for registry in found if registry.queue.name in (queues or names)]
 
 
+def _size(text: str) -> float:
+    if not (found := re.fullmatch(r"(\d*\.?\d+) ?([KMG]i?B)", text)) or not float(found[1]):
+        raise argparse.ArgumentTypeError("must be a size such as 512MiB")
+    return float(found[1]) * UNITS[found[2]]
+
+
+def _listen(address: str) -> socket.socket:
+    if not (found := re.fullmatch(r"\[?(.*?)]?:(\d+)", address)) or int(found[2]) > 65_535:
+        raise argparse.ArgumentTypeError("must be HOST:PORT, such as 0.0.0.0:8080")
+    try:
+        return socket.create_server((found[1], int(found[2])), family=socket.AF_INET6 if ":" in found[1] else socket.AF_INET)
+    except OSError as error:
+        sys.exit(f"plimsoll-worker: --health: {error}")
+
+
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="plimsoll-worker", description="Imports modules, and runs their jobs.", allow_abbrev=False)
     parser.add_argument("modules", nargs="+", metavar="MODULE", help="such as shop.tasks")
@@ -60,6 +78,8 @@ def _parse() -> argparse.Namespace:
     where.add_argument("--processes", type=int, metavar="N", help="child processes with one job each (default: one for each processor)")
     where.add_argument("--concurrency", type=int, metavar="N", help="no children: so many jobs of each queue in threads or tasks")
     parser.add_argument("--max-jobs", type=int, metavar="N", help="replace a child after so many jobs")
+    parser.add_argument("--max-memory", type=_size, metavar="SIZE", help="replace a child after a job that leaves it larger, as in 512MiB")
+    parser.add_argument("--health", type=_listen, metavar="ADDRESS", help="answer GET /healthz at this HOST:PORT, for a liveness check")
     parser.add_argument("--grace", type=float, default=25, metavar="SECONDS", help="how long jobs may go on after SIGTERM (default: 25)")
     kills = "how long a child's job may clean up after its timeout or cancellation (default: 5)"
     parser.add_argument("--kill-after", type=float, default=5, metavar="SECONDS", help=kills)
@@ -78,8 +98,10 @@ def _parse() -> argparse.Namespace:
     for name in ("grace", "kill_after", "unknown_job_wait"):
         if not getattr(flags, name) >= 0:
             parser.error(f"--{name.replace('_', '-')} must be 0 or more")
-    if flags.concurrency and flags.max_jobs:
-        parser.error("--max-jobs needs child processes, and --concurrency has none")
+    if flags.concurrency and (flags.max_jobs or flags.max_memory):
+        parser.error("--max-jobs and --max-memory need child processes, and --concurrency has none")
+    if flags.max_memory and sys.platform != "linux":
+        parser.error("--max-memory needs Linux")
     if not flags.concurrency and os.name != "posix":
         parser.error("child processes need a Unix system; use --concurrency")
     return flags
@@ -102,7 +124,7 @@ def main() -> None:
     planned = plans(registries, {**options, "strict_leases": flags.strict_leases, "unknown_job_wait_ms": flags.unknown_job_wait * 1_000})
     planned = [dataclasses.replace(plan, logs_ends=True) for plan in planned]
     where = f"concurrency {count}" if flags.concurrency else f"{count} process{'es' * (count > 1)}"
-    logging.getLogger(_log.ENDS).info("%s works on %s with %s", worker_name(), ", ".join(map(repr, queues)), where)
+    logger(_log.ENDS).info("%s works on %s with %s", worker_name(), ", ".join(map(repr, queues)), where)
     for number, handler in before.items():
         signal.signal(number, handler)
     try:
@@ -110,17 +132,17 @@ def main() -> None:
             # The children repeat the imports, and so must begin as this process did.
             order = json.dumps([flags.modules, queues, flags.log_format, flags.log_level])
             command = Command([sys.executable, "-m", f"{__package__}._child", order], directory, environment, flags.kill_after * 1_000)
-            Worker(planned, Children(command, count, flags.max_jobs)).run(until_empty=flags.until_empty)
+            Worker(planned, Children(command, count, flags.max_jobs, flags.max_memory), flags.health).run(until_empty=flags.until_empty)
         elif any(registry.queue._client._is_async for registry in registries):
-            asyncio.run(_ending(AsyncWorker(planned).run(until_empty=flags.until_empty)))
+            asyncio.run(_ending(AsyncWorker(planned, health=flags.health).run(until_empty=flags.until_empty)))
         else:
-            Worker(planned).run(until_empty=flags.until_empty)
+            Worker(planned, health=flags.health).run(until_empty=flags.until_empty)
     except (PlimsollError, CannotStart) as error:
         _exit_soon(1)
         sys.exit(f"plimsoll-worker: {error}")
     except Exception:
         # Unlike the interpreter's own report, the log escapes the error's text.
-        logging.getLogger(_log.ENDS).exception("the worker has failed")
+        logger(_log.ENDS).exception("the worker has failed")
         _exit_soon(1)
         sys.exit(1)
     _exit_soon(0)

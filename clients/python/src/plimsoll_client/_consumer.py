@@ -27,6 +27,7 @@ from ._options import UNIQUE_PART
 from ._places import Kind, Places
 from ._process import now_ms
 from ._retry import Retry, is_outage, is_temporary
+from ._signals import is_signalled
 from ._transport import Request
 from ._values import encode_request
 from ._waits import warn
@@ -77,7 +78,7 @@ class Consumer:
         """When the last receive was sent that brought nothing."""
         self._plan, self._runners, self._stopping, self._arrivals, self._on_failure = plan, runners, stopping, arrivals, on_failure
         self._session = {"session": uuid.uuid4().hex, "throttles": plan.throttles} if plan.throttles else {}
-        self._leases = Leases(plan.queue, plan.strict_leases, on_failure)
+        self._leases = Leases(plan.queue, self._has_strict_leases, on_failure)
         self._linger = Linger(plan.concurrency)
         self._attempts: dict[Lease, Attempt] = {}
         self._timed_out: set[asyncio.Future[Any]] = set()
@@ -91,7 +92,12 @@ class Consumer:
         self._unknown_ms = -math.inf
         self._handling: set[asyncio.Task[None]] = set()
         self._backoff_ms = 0
+        self._max_attempts: int | None = None
         self._has_warned_of_result = False
+
+    def _has_strict_leases(self) -> bool:
+        """In an ordered queue, the end of a lease lets the next message with that key begin."""
+        return self._plan.strict_leases or self._endings.is_ordered
 
     def start(self, on_empty: Callable[[], None] | None) -> None:
         self._feeding = spawn(self._take_messages(on_empty))
@@ -142,15 +148,22 @@ class Consumer:
                 if UNIQUE_PART in queue.settings.get("unique_key", ()):
                     await queue.require_unique_key(current)
                 self._endings.note_settings(current)
-                for name, route in self._plan.jobs.items():
-                    if 0 < (most := current["max_attempts"]) < (route.max_attempts or 0):
-                        text = f"job {name!r} gets only {most} of its {route.max_attempts} attempts"
-                        warn(f"{text}; raise max_attempts of queue {queue.name!r} with update()")
+                self._check_attempts(current["max_attempts"] or math.inf)
                 return current
             except PlimsollError as error:
                 if not is_temporary(error):
                     raise
                 await queue.transport.pause(queue.path, error, 1_000)
+
+    def _check_attempts(self, most: float) -> None:
+        """A worker can give a job fewer attempts than its queue does, but not more."""
+        queue = self._plan.queue
+        declared = queue.settings.get("max_attempts", most) or math.inf
+        self._max_attempts = int(declared) if declared < most else None
+        for name, route in self._plan.jobs.items():
+            if (asked := route.max_attempts or declared) > most:
+                text = f"job {name!r} asks for {asked} attempts, but queue {queue.name!r} has max_attempts {most}"
+                raise PlimsollError("QUEUE_EXISTS", f"{text}; raise that with update(), or ask for fewer", 409)
 
     async def _renew_session(self) -> None:
         """All handlers may be too busy to receive."""
@@ -257,11 +270,16 @@ class Consumer:
 
     async def _run_job(self, lease: Lease, kind: Kind) -> Settlement:
         route = self._plan.route(lease.message)
+        if self._max_attempts and not route.max_attempts:
+            route = route._replace(max_attempts=self._max_attempts)
         settlement, attempt = await self._run_handler(lease, route, kind), self._attempts.get(lease)
         if (spared := self._spare_unknown(lease.message, settlement)) is not settlement:
             return spared
         if attempt and attempt.gives_way and is_failure(settlement) and not settlement.exit:
             settlement = Settlement("nack", {"hold_ms": self._places.turn_ms, "alone": True})
+        elif is_signalled() and is_failure(settlement) and not settlement.exit:
+            # The signal may also have reached the programs that the job has started, as under systemd.
+            settlement = GIVE_BACK
         return await self._endings.conclude(lease, route, settlement, attempt.running if attempt else None)
 
     async def _run_handler(self, lease: Lease, route: Route, kind: Kind) -> Settlement:
@@ -328,10 +346,10 @@ class Consumer:
                 await asyncio.sleep(1)
 
     def _without_result(self, message: Message, reason: str) -> Settlement:
-        """The work is done, so it is not repeated. A named job's caller learns why it gets no result."""
+        """The work is done, so it is not repeated. A caller learns why it gets no result."""
         text = f"the result of message {message.id} cannot be kept: {reason}"
         # A handler may return anything by chance.
         if not self._has_warned_of_result:
             self._has_warned_of_result = True
             warn(f"{text} (this is logged once)")
-        return ACK if self._plan.backoff_ms is None else Settlement("ack", result=encode_request({RESULT_ERROR: text}))
+        return Settlement("ack", result=encode_request({RESULT_ERROR: text}))

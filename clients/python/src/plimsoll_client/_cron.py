@@ -117,7 +117,8 @@ async def list_all(queue: Operations) -> list[dict[str, Any]]:
 
 async def run(queue: Operations, name: str) -> str:
     # A second try could publish a second message.
-    retry = Retry(queue._client._timeout_ms, now_ms(), repeatable=False)
+    timeout_ms, outage_ms = queue._patience("other")
+    retry = Retry(timeout_ms, now_ms(), repeatable=False, outage_ms=outage_ms)
     return str((await queue.transport.send(Request(f"{_path(queue, name)}/run", b"", "id"), retry)).fields["id"])
 
 

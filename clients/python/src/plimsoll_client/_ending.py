@@ -48,6 +48,7 @@ class Endings:
     def __init__(self, queue: Operations, runners: Runners, are_logged: bool) -> None:
         self._queue, self._runners, self._are_logged = queue, runners, are_logged
         self._max_attempts: float | None = None
+        self.is_ordered = False
         self._asked_ms = -math.inf
         self._asking: asyncio.Task[None] | None = None
         self.attempts: set[Attempt] = set()
@@ -55,10 +56,11 @@ class Endings:
 
     def note_settings(self, settings: Mapping[str, Any]) -> None:
         self._max_attempts = settings["max_attempts"] or math.inf
+        self.is_ordered = bool(settings.get("ordering_key"))
 
     def note_arrival(self) -> None:
-        """A plain handler's worker has not read the settings yet, and the broker may be away when the handler fails."""
-        if self._max_attempts is None and self._queue._client.on_final_failure:
+        """A plain handler's worker has not read the settings yet, and the broker may be away when they are needed."""
+        if self._max_attempts is None:
             self._refresh()
 
     def _refresh(self) -> "asyncio.Task[None]":

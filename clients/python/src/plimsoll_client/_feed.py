@@ -21,6 +21,9 @@ RECEIVE_MAX = 32
 # A proxy's page for maintenance may ask for an hour, and the broker be back in a minute.
 PAUSE_MAX_MS = 30_000
 END_MS = 2_000
+# Why a receive gets nothing, although messages are ready that will soon be delivered.
+HELD_BACK = ("throttled", "in_flight_cap", "node_in_flight_cap", "key_in_flight_cap", "concurrency", "storage")
+HELD_BACK_MS = 1_000
 
 # Gets a delivery, and whether a place is reserved for it.
 Deliver = Callable[[dict[str, Any], bool], None]
@@ -78,7 +81,7 @@ class Feed:
             task.cancel()
 
     async def run(self, on_empty: Callable[[float], None] | None) -> None:
-        """With `on_empty` no receive waits. One that brings nothing reports when it was sent."""
+        """With `on_empty` a receive waits only for messages that are held back. One that finds none reports when it was sent."""
         try:
             while not self._poll.is_stopped:
                 if self.unsettled >= self._concurrency + self._extra:
@@ -88,7 +91,9 @@ class Feed:
                     await self._receive_in_turn()
                 elif on_empty:
                     sent_ms = now_ms()
-                    if not await self._receive(0):
+                    if (reason := await self._receive(0)) in HELD_BACK:
+                        await self._receive(HELD_BACK_MS)
+                    elif reason:
                         on_empty(sent_ms)
                         await asyncio.sleep(0.02)
                 # A stream's credit is fixed, so it can begin only when all of it is free.
@@ -124,9 +129,10 @@ class Feed:
             self._has_reservation = False
             self._places.cancel_reservation()
 
-    async def _receive(self, wait_ms: int, most: int = RECEIVE_MAX) -> bool:
+    async def _receive(self, wait_ms: int, most: int = RECEIVE_MAX) -> str | None:
+        """Returns why it has brought nothing."""
         reply = await self._send("receive", wait_ms=wait_ms, max=min(self._concurrency + self._extra - self.unsettled, most))
-        return self._take(reply.fields["messages"])
+        return None if self._take(reply.fields["messages"]) else reply.fields.get("reason") or "empty"
 
     def _take(self, deliveries: list[dict[str, Any]]) -> bool:
         for delivery in deliveries:

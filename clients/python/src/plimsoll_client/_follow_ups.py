@@ -1,6 +1,7 @@
 """A running job's publishes. With its receipt they may use room that others may not, and without any room they wait."""
 
 from collections.abc import Callable, Collection, Coroutine
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, TypeGuard, TypeVar
 from urllib.parse import SplitResult, quote
@@ -15,6 +16,9 @@ from ._retry import Retry
 SHOW_MS = 5_000
 # Room may come at any time, and `explain` names only the jobs that have asked lately.
 PAUSE_MAX_MS = 1_000
+
+# While this is set, a blocking call makes a single try, and does not count as a job's.
+is_hurried = ContextVar("plimsoll_is_hurried", default=False)
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -41,7 +45,7 @@ def lacks_room(outcome: object) -> TypeGuard[PlimsollError]:
 
 def publishing_job(urls: frozenset[SplitResult]) -> tuple[Message, RunningJob] | None:
     """The caller's job, if that came from the broker with these addresses."""
-    if not (message := Running.message()):
+    if is_hurried.get() or not (message := Running.message()):
         return None
     state = vars(message.lease_lost)
     job, source = state.get("job"), state.get("source")

@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 from ._errors import Hold, Postponed, Reject, RetryLater, unwrapped
 from ._failure import describe, text_of, trace_of
 from ._hooks import FailureHook
-from ._io import caller_mailbox, log, resolve, shared_loop
+from ._io import caller_mailbox, logger, resolve, shared_loop
+from ._log import write_failure
 from ._message import Message, handled
 from ._plain import result_json
 
@@ -211,14 +212,16 @@ def failed(error: BaseException, message: Message) -> Settlement:
         if isinstance(error, Hold):
             return Settlement("nack", {"hold_ms": error.ms, "hold": error.scope})
         if isinstance(error, Reject):
+            with suppress(Exception):
+                write_failure(message, error)
             text = describe(error) if error.__cause__ else text_of(error)
             return Settlement("reject", {"error": text or None, "trace": trace_of(error)})
         if isinstance(error, RetryLater):
             return Settlement("nack", {"error": describe(error), "delay_ms": error.ms, "trace": trace_of(error)})
         if (job := vars(message.lease_lost).get("job")) and job.gives_way:
-            log.warning("message %s gives way to another job, and starts again later: %s", message.id, describe(error))
+            logger().warning("message %s gives way to another job, and starts again later: %s", message.id, describe(error))
         elif not isinstance(error, UnknownJob):
-            log.warning("the handler failed on message %s", message.id, exc_info=error)
+            write_failure(message, error)
     fields = {"error": describe(error), "trace": trace_of(error)}
     if isinstance(error, concurrent.futures.BrokenExecutor) and traceback.extract_tb(error.__traceback__)[-1].name == "submit":
         return Settlement("nack", fields, broken_pool=error)

@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from importlib import import_module
 from typing import Any, Generic, TypeVar
 
 from ._process import PerProcess, now_ms
@@ -23,12 +24,27 @@ T = TypeVar("T")
 
 FLUSH_SECONDS = 5
 
-log = logging.getLogger("plimsoll_client")
+
+def logger(name: str = "plimsoll_client") -> logging.Logger:
+    """By default `dictConfig` and `fileConfig` disable the loggers that exist. A level silences this one."""
+    found = logging.getLogger(name)
+    found.disabled = False
+    found.addFilter(_tell_sentry)
+    return found
+
+
+def _tell_sentry(record: logging.LogRecord) -> bool:
+    """Before version 3, Sentry's SDK makes an event of each logged error by itself. A handler would keep `logging.lastResort` silent."""
+    if record.levelno >= logging.ERROR and (sentry := sys.modules.get("sentry_sdk")):
+        with suppress(Exception):
+            if int(sentry.VERSION.partition(".")[0]) >= 3:
+                import_module("sentry_sdk.integrations.logging").EventHandler().handle(record)
+    return True
 
 
 def write_warning(text: str) -> None:
     with suppress(Exception):
-        log.warning("%s", text)
+        logger().warning("%s", text)
 
 
 def resolve(future: "asyncio.Future[T]", value: T) -> None:

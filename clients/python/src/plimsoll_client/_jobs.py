@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypedDict, TypeVar, cast
 
-from ._arguments import Fields
+from ._arguments import Fields, signature_of
 from ._consumer import Plan
 from ._cron import Named, ScheduledJob, ScheduleOptions, message_options, naming
 from ._errors import Reject
@@ -18,7 +18,7 @@ from ._groups import Call, FanOut
 from ._handler import Route, UnknownJob, check_handler
 from ._hooks import FailureHook, check_hooks
 from ._io import write_warning
-from ._message import Message, handled
+from ._message import Message, handled, standing_in
 from ._operations import BaseClient, Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, refuse_unknown, write_json_line
 from ._repeats import Bulk
@@ -43,7 +43,7 @@ Send = Callable[[Sequence[Line]], Coroutine[Any, Any, Any]]
 
 class FailureOptions(TypedDict, total=False):
     max_attempts: int | None
-    """It can only be lower than the queue's."""
+    """If it is higher than the queue's, the worker does not start."""
     retry_delay_ms: Duration | None
     """The delay before the first retry, in place of the queue's. It doubles with each attempt, up to an hour."""
     on_final_failure: FailureHook | None
@@ -177,7 +177,7 @@ def _arguments(fields: Fields, message: Message) -> dict[str, Any]:
         raise Reject("the payload of a job must be JSON") from error
     if not isinstance(arguments, dict | None):
         raise Reject("the payload of a Python job must be a JSON object with its arguments")
-    return fields.read_listed(arguments or {}, message.headers.get(TYPED_HEADER))
+    return fields.read(arguments or {})
 
 
 def _call(function: Callable[..., object], fields: Fields, message: Message) -> object:
@@ -202,7 +202,7 @@ class BaseJob:
     def __init__(self, registry: Registry, function: Callable[..., Any], name: str | None) -> None:
         self.__doc__, self.__wrapped__ = function.__doc__, function
         self.name: str = name or function.__name__
-        self._queue, self._function, self._signature = registry.queue, function, inspect.signature(function)
+        self._queue, self._function, self._signature = registry.queue, function, signature_of(function)
         self._write = registry.write
         self._valid_calls: set[tuple[object, ...]] = set()
         self._options: PublishOptions = {}
@@ -214,6 +214,15 @@ class BaseJob:
         changed = copy.copy(self)
         changed._options = {**self._options, **options}
         return changed
+
+    def _run_here(self, positional: Sequence[object], named: Mapping[str, object]) -> object:
+        async def awaiting() -> object:
+            with standing_in(message):
+                return await self._function(*positional, **named)
+
+        message = Message("0", b"{}", headers={HEADER: self.name}, queue=self._queue.name)
+        with standing_in(message):
+            return awaiting() if inspect.iscoroutinefunction(self._function) else self._function(*positional, **named)
 
     def _line(self, positional: Sequence[object], named: Mapping[str, object]) -> Line:
         # A wrong call fails here, and not later in a worker.

@@ -37,7 +37,8 @@ class Lease:
     begun_ms: float | None = None
     is_handled: bool = False
     reported: str | None = None
-    on_lost: Callable[[str], None] | None = None
+    on_lost: Callable[[str, bool], None] | None = None
+    """Gets the reason, and whether leases are strict."""
 
     def after(self, part: float) -> float:
         return self.since_ms + self.length_ms * part
@@ -64,7 +65,7 @@ class Arrivals:
 
 
 class Leases:
-    def __init__(self, queue: Operations, are_strict: bool, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(self, queue: Operations, are_strict: Callable[[], bool], on_failure: Callable[[BaseException], None]) -> None:
         self._queue, self._are_strict, self._on_failure = queue, are_strict, on_failure
         self._held: set[Lease] = set()
         self._due_ms = math.inf
@@ -140,6 +141,8 @@ class Leases:
         asked_ms, length_ms = now_ms(), leases[0].length_ms
         ends = (lease.after(1) for lease in leases if self._is_perishable(lease) or lease.after(1) > asked_ms)
         end_ms = min(ends, default=asked_ms + length_ms)
+        # The last try may end a second after the lease, when another worker has the message.
+        expiry = io_loop().call_later((end_ms - asked_ms) / 1_000, self._expire, leases, end_ms)
         try:
             await self._send(leases, {"lease_ms": length_ms}, Retry(end_ms - asked_ms, asked_ms, pause_max_ms=length_ms / 6))
         except PlimsollError as error:
@@ -148,11 +151,18 @@ class Leases:
                     self._lose(lease, error.message)
             # The next renewal is due at once.
             return await asyncio.sleep(TICK_MS / 1_000)
+        finally:
+            expiry.cancel()
         for lease in leases:
             lease.since_ms = asked_ms
 
+    def _expire(self, leases: list[Lease], end_ms: float) -> None:
+        for lease in leases:
+            if self._are_strict() and lease.begun_ms and lease.after(1) <= end_ms:
+                self._lose(lease, "it has run out")
+
     def _is_perishable(self, lease: Lease) -> bool:
-        return self._are_strict or lease.begun_ms is None
+        return self._are_strict() or lease.begun_ms is None
 
     async def _send(self, leases: list[Lease], fields: dict[str, Any], retry: Retry) -> None:
         body = encode_request({"receipts": [lease.receipt for lease in leases], **fields})
@@ -181,5 +191,5 @@ class Leases:
             warn(f"the lease of message {lease.message.id} is no longer extended: {reason}")
             io_loop().outside(lease.message.lease_lost.set)
             if lease.on_lost:
-                lease.on_lost(reason)
+                lease.on_lost(reason, self._are_strict())
         self.remove(lease)

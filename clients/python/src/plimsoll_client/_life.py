@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from ._handler import Route, awaited
-from ._io import log
+from ._io import logger
 from ._message import Message
 from ._operations import BaseClient
 from ._surround import with_hooks
@@ -23,7 +23,7 @@ def _logging_errors(name: str) -> Iterator[None]:
     try:
         yield
     except Exception:
-        log.exception("a hook of %s failed", name)
+        logger().exception("a hook of %s failed", name)
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
 
+from ._io import logger
 from ._message import Message, Running
 
 FORMATS = ("text", "json")
@@ -37,8 +38,19 @@ def _escaped(text: str) -> str:
 
 def write_end(fields: dict[str, Any]) -> None:
     """The text is also safe in a handler of the application."""
+    rest = as_text({**fields, "queue": None, "job": None})
     with suppress(Exception):
-        logging.getLogger(ENDS).log(END_LEVELS.get(fields["outcome"], logging.INFO), "%s", as_text(fields), extra={"plimsoll": fields})
+        logger(ENDS).log(END_LEVELS.get(fields["outcome"], logging.INFO), _template(fields, "%s"), rest, extra={"plimsoll": fields})
+
+
+def write_failure(message: Message, error: BaseException) -> None:
+    fields = job_fields(message)
+    logger().error(_template(fields, "failed on message %s"), message.id, exc_info=error, extra={"plimsoll": fields})
+
+
+def _template(fields: dict[str, Any], rest: str) -> str:
+    """Error trackers group records by their template, so each job has its own."""
+    return f"{as_text({'queue': fields['queue'], 'job': fields['job']}).replace('%', '%%')} {rest}"
 
 
 class Formatter(logging.Formatter):

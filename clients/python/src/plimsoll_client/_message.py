@@ -4,8 +4,8 @@ import base64
 import json
 import os
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, TypedDict
@@ -132,6 +132,8 @@ class Message:
 
 
 handled: ContextVar[Message] = ContextVar("plimsoll_message")
+# It stands in while a job is called as a plain function. Only `current_message` sees it, so the job's publishes are ordinary ones.
+_stand_in: ContextVar[Message | None] = ContextVar("plimsoll_stand_in", default=None)
 
 
 class Running:
@@ -146,8 +148,19 @@ class Running:
 
 
 def current_message() -> Message:
-    """The message that the calling handler or job is working on. Raises LookupError outside of a worker."""
-    return handled.get()
+    """The message that the calling handler or job is working on. Raises LookupError outside of one."""
+    if not (message := handled.get(None) or _stand_in.get()):
+        raise LookupError("no job or handler is running here")
+    return message
+
+
+@contextmanager
+def standing_in(message: Message) -> Iterator[None]:
+    token = _stand_in.set(message)
+    try:
+        yield
+    finally:
+        _stand_in.reset(token)
 
 
 def read_message(delivery: dict[str, Any], queue: str, lease_lost: Event) -> Message:

@@ -14,15 +14,15 @@ from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher, IsFinal, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError, Postponed
-from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, lacks_room, publishing_job, within
+from ._follow_ups import PAUSE_MAX_MS, SHOW_MS, FollowUps, RunningJob, is_hurried, lacks_room, publishing_job, within
 from ._hooks import EnqueueHook, FailureHook, JobHook, WorkerHook, check_hooks, publish_through, publish_through_async
 from ._io import io_loop, wait
 from ._lone import LONE_BYTES_MAX, Lone, SentLine
-from ._message import Event, Message, handled, read_message
+from ._message import Event, Message, Running, handled, read_message
 from ._options import UNIQUE_PART, Line, write_settings
 from ._outage import OutageLog
 from ._process import PerProcess, now_ms
-from ._retry import Retry, is_outage, is_temporary
+from ._retry import OUTAGE_MS, Patience, Retry, is_outage, is_temporary
 from ._transport import Lane, Reply, Request, Transport
 from ._urls import parse_urls
 from ._values import Duration, encode_request, request_fields, time_limit
@@ -114,7 +114,7 @@ class BaseClient:
     ) -> None:
         """`url`, `token` and `ca_file` default to PLIMSOLL_URL, PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. A CA file replaces the
         system's roots. Files are read again when they change. A failed request is repeated for `timeout_ms`; 0 means a single try.
-        Unless you set it, a running job's publish waits for room without a limit.
+        Unless you set it, a running job's publish waits for room without a limit, and other callers wait only 5 s in an outage.
 
         For a cluster, `url` holds up to 64 URLs with commas between them. The client uses one until it fails.
 
@@ -174,7 +174,8 @@ class Operations:
         return await self.send(Request(self.path + below, body, result_field, method, lane=lane))
 
     async def send(self, request: Request) -> dict[str, Any]:
-        retry = Retry(self._client._timeout_ms, now_ms())
+        timeout_ms, outage_ms = self._patience(request.lane)
+        retry = Retry(timeout_ms, now_ms(), outage_ms=outage_ms)
         while True:
             try:
                 return (await self.transport.send(request, retry)).fields
@@ -182,6 +183,14 @@ class Operations:
                 if not self._outlasts(error):
                     raise
                 retry.renew(now_ms() + self._client._timeout_ms, PAUSE_MAX_MS)
+
+    def _patience(self, lane: Lane | None) -> Patience:
+        """The caller may be a web request, unless it is a job or settles one."""
+        if is_hurried.get():
+            return Patience(0)
+        if self._client._has_deadline or lane == "settle" or Running.message():
+            return Patience(self._client._timeout_ms)
+        return Patience(self._client._timeout_ms, OUTAGE_MS)
 
     def _outlasts(self, outcome: object) -> bool:
         """Whether the caller is a job that waits for the end of this outage. Its time limits run on, and end the wait."""
@@ -427,7 +436,7 @@ class Operations:
     async def _submit(self, key: object, data: list[bytes], start_ms: float | None, is_group: bool) -> list[Any]:
         shared = self._client._shared.get()
         if not (found := publishing_job(shared.transport.urls)):
-            return await self._publisher(key, self._send_lines, lambda *_: False).submit(data, start_ms)
+            return await self._publisher((key, self._patience("publish")), self._send_lines, lambda *_: False).submit(data, start_ms)
         message, job = found
         # A call follows those that are under way, to keep their order.
         has_own, has_common = ((_sharers(), (key, owner)) in shared.batchers for owner in (job, "jobs"))
@@ -464,7 +473,7 @@ class Operations:
         return self._publisher((key, job), send, is_final, own.end_wait)
 
     def _publisher(self, key: object, send: Send, is_final: IsFinal, on_end: Callable[[], None] | None = None) -> Batcher:
-        return self._batcher(key, "/messages", send, self._client._shared.get().allowance, is_final, on_end)
+        return self._batcher(key, "publish", send, self._client._shared.get().allowance, is_final, on_end)
 
     def _request(self, lines: Sequence[bytes]) -> Request:
         return Request(f"{self.path}/messages", b"\n".join(lines), "results", content_type="application/x-ndjson", lane="publish")
@@ -482,7 +491,7 @@ class Operations:
         return await self.transport.attempt(request, retry)
 
     async def ack(self, receipt: str) -> None:
-        [result] = await self._batcher(self.name, "/ack", self._send_acks, None, lambda *_: False, None).submit([receipt.encode()])
+        [result] = await self._batcher(self.name, "settle", self._send_acks, None, lambda *_: False, None).submit([receipt.encode()])
         if isinstance(result, PlimsollError):
             raise result
         if result in ("gone", "foreign"):
@@ -493,7 +502,7 @@ class Operations:
         return await self.transport.attempt(Request(f"{self.path}/ack", body, "results", lane="settle"), retry)
 
     def _batcher(
-        self, key: object, below: str, send: Send, allowance: Allowance | None, is_final: IsFinal, on_end: Callable[[], None] | None
+        self, key: object, lane: Lane, send: Send, allowance: Allowance | None, is_final: IsFinal, on_end: Callable[[], None] | None
     ) -> Batcher:
         def forget(ended: Batcher) -> None:
             if on_end:
@@ -504,8 +513,8 @@ class Operations:
         batchers, name = self._client._shared.get().batchers, (_sharers(), key)
         if found := batchers.get(name):
             return found
-        on_pause = partial(self.transport.announce_pause, self.path + below)
-        return batchers.setdefault(name, Batcher(on_pause, send, self._client._timeout_ms, allowance, forget, is_final))
+        on_pause = partial(self.transport.announce_pause, self.path + ("/ack" if lane == "settle" else "/messages"))
+        return batchers.setdefault(name, Batcher(on_pause, send, self._patience(lane), allowance, forget, is_final))
 
     async def result(self, id: str, timeout: Duration) -> Any:
         timeout_ms, begun_ms = time_limit(timeout, "timeout_ms"), now_ms()

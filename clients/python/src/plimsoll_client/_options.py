@@ -91,7 +91,7 @@ class WorkerOptions(TypedDict, total=False):
     extend_for_ms: Duration
     """The lease is extended for at most this long, so that a stuck handler loses its message; an hour by default."""
     strict_leases: bool
-    """Whether a handler loses its lease when that runs out while the broker is unreachable. By default the handler goes on."""
+    """Whether a handler loses its lease when that runs out while the broker is unreachable. Always in an ordered queue."""
     unknown_job_wait_ms: Duration
     """For so long after its publish, a job whose name the worker lacks waits without using attempts; a day by default."""
     timeout_ms: Duration | None

@@ -62,6 +62,10 @@ def ignore_signals() -> None:
         signal.siginterrupt(number, False)
 
 
+def is_signalled() -> bool:
+    return _first_signal is not None
+
+
 def linger_seconds() -> float:
     return 0 if _first_signal is None else max(_first_signal + LINGER_SECONDS - now_ms() / 1_000, 0)
 

@@ -198,6 +198,7 @@ class Transport:
                     continue
                 tried.add(index)
                 self._note_failure(turn, self._pools[index], begun_ms, error)
+                retry.note_outage(error, now_ms())
                 if not self._addresses.goes_on_at_once(tried, error) or retry.is_overdue(now_ms()):
                     raise
                 self.announce_retry(request.path, error, "trying the next address")

@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import math
 import operator
+import socket
 import sys
 import threading
 import time
@@ -15,6 +16,7 @@ from ._attempt import Runners
 from ._children import Children
 from ._consumer import Consumer, Plan
 from ._handler import Loop, Route, check_handler, unless_incomplete
+from ._health import answer_probe
 from ._io import Call, IoLoop, Threads, caller_mailbox, io_loop, resolve, shared_loop
 from ._leases import Arrivals
 from ._life import async_worker_hooks, worker_hooks
@@ -80,10 +82,11 @@ class Run:
         """For any thread."""
         self._io.post(self._stop)
 
-    async def work(self) -> BaseException | None:
+    async def work(self, health: socket.socket | None) -> BaseException | None:
         """Returns the failure, because asyncio would end the I/O thread at a SystemExit."""
         if self._is_stopped:
             return None
+        probes = health and await asyncio.start_server(answer_probe, sock=health)
         arrivals, children = Arrivals(), self._runners.children
         self._consuming = asyncio.create_task(self._consume(arrivals))
         try:
@@ -98,6 +101,8 @@ class Run:
             self._runners.threads.close()
             if children:
                 await children.close()
+            if probes:
+                probes.close()
         await io_loop().flush_log()
         return self._failure or (None if self._consuming.cancelled() else self._consuming.exception())
 
@@ -152,8 +157,8 @@ class BaseWorker:
     _is_importing: ClassVar[bool] = False
     """The worker command is importing the program's modules."""
 
-    def __init__(self, plans: Sequence[Plan], children: Children | None = None) -> None:
-        self._plans, self._children = plans, children
+    def __init__(self, plans: Sequence[Plan], children: Children | None = None, health: socket.socket | None = None) -> None:
+        self._plans, self._children, self._health = plans, children, health
         # Children call the hooks for their start and stop themselves.
         self._clients = [] if children else [plan.queue._client for plan in plans]
         self._runs: list[Run] = []
@@ -192,7 +197,7 @@ class Worker(BaseWorker):
 
         A second signal ends the process at once. Signals are handled only with `signals`, while the main thread runs a worker.
         If the program has a handler of its own, that gets each signal too, and decides when the process ends.
-        With `until_empty` it also returns when no message is ready or in progress.
+        With `until_empty` it also returns when no message is ready or in progress. It waits for those that a throttle holds back.
         Raises PlimsollError if retries cannot help, for example if the queue is missing or the token is revoked.
         """
         ended, io = threading.Event(), IoLoop()
@@ -210,7 +215,7 @@ class Worker(BaseWorker):
                 threads.close()
                 io.outside(ended.set)
 
-            call = Call(io, run.work(), end)
+            call = Call(io, run.work(self._health), end)
             try:
                 if is_inline:
                     threads.serve(io.mailbox)
@@ -237,7 +242,7 @@ class AsyncWorker(BaseWorker):
         ended: asyncio.Future[None] = mailbox.loop.create_future()
         with self._running(shared_loop(), Threads(sys.maxsize), loop, signals, until_empty) as run:
             async with async_worker_hooks(self._clients):
-                call = Call(shared_loop(), run.work(), lambda: mailbox.post(resolve, ended, None))
+                call = Call(shared_loop(), run.work(self._health), lambda: mailbox.post(resolve, ended, None))
                 try:
                     while not ended.done():
                         await asyncio.wait([ended], timeout=WAKE_SECONDS)

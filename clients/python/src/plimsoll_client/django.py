@@ -2,14 +2,17 @@
 
 import contextvars
 import functools
+import weakref
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Generic, ParamSpec, overload
 
 from ._client import Job, Queue
-from ._follow_ups import publishing_job
+from ._follow_ups import is_hurried, publishing_job
 from ._groups import Call
+from ._io import logger
 from ._jobs import BaseJob, Calls
+from ._operations import Operations
 from ._rows import Rows, Table
 from .outbox import JobOutbox, QueueOutbox
 
@@ -42,6 +45,49 @@ def outbox(target: Job[P, Any] | Queue, *, using: str | None = None) -> Any:
     return JobOutbox(target, DjangoTable(using)) if isinstance(target, BaseJob) else QueueOutbox(target, DjangoTable(using))
 
 
+class Deferred:
+    """A publish as a callback of a commit. An error would make Django drop the later callbacks, and a wait would hold them up.
+
+    So each makes a single try. The transaction's last one then waits for those that were refused, and raises the first error.
+    """
+
+    def __init__(self, queue: Operations, publish: Callable[[], object]) -> None:
+        self._queue, self._publish, self._context = queue, publish, contextvars.copy_context()
+        self._unsent: list[Deferred] = []
+        self.following: Callable[[], Deferred | None] = lambda: None
+        """A weak reference, because Django tells nobody when it drops the callbacks of a savepoint."""
+
+    def __call__(self) -> None:
+        following, unsent, self._unsent = self.following(), self._unsent, []
+        is_alone, is_behind = not following and not unsent, any(one._queue.name == self._queue.name for one in unsent)
+        if is_alone or is_behind or self._try(once=True):
+            unsent.append(self)
+        if following:
+            following._unsent = unsent
+            return
+        first = None
+        for one in unsent:
+            if (error := one._try(once=first is not None)) and first is not None:
+                logger().error("a further job of the transaction is not enqueued in %s", one._queue.name, exc_info=error)
+            first = first or error
+        if first:
+            raise first
+
+    def _try(self, once: bool) -> Exception | None:
+        def publish() -> None:
+            # Another start would repeat the transaction, or find it done and enqueue nothing.
+            if found := publishing_job(self._queue.transport.urls):
+                found[1].may_start_again = False
+            is_hurried.set(once)
+            self._publish()
+
+        try:
+            self._context.copy().run(publish)
+        except Exception as error:
+            return error
+        return None
+
+
 class OnCommit(Generic[P]):
     """Takes the arguments and the context as they are now, so a wrong call fails inside the transaction."""
 
@@ -57,14 +103,11 @@ class OnCommit(Generic[P]):
         self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group, atomic, after_commit=True))
 
     def _defer(self, publish: Callable[..., object], *written: object) -> None:
-        def after_commit() -> None:
-            # Another start would repeat the transaction, or find it done and enqueue nothing.
-            if found := publishing_job(self._job._queue.transport.urls):
-                found[1].may_start_again = False
-            publish(*written)
-
-        context = contextvars.copy_context()
-        import_module("django.db.transaction").on_commit(lambda: context.run(after_commit), using=self._using)
+        connection = import_module("django.db.transaction").get_connection(self._using)
+        deferred = Deferred(self._job._queue, functools.partial(publish, *written))
+        if earlier := next((entry[1] for entry in reversed(connection.run_on_commit) if isinstance(entry[1], Deferred)), None):
+            earlier.following = weakref.ref(deferred)
+        connection.on_commit(deferred)
 
 
 def on_commit(job: Job[P, Any], *, using: str | None = None) -> OnCommit[P]:

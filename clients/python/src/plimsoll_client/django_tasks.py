@@ -128,7 +128,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
     def _look_up(self, queue: JobQueue, id: str) -> Any:
         outcome = block(queue._operations.ask("GET", f"/messages/{id}/result", None, "how"))
         if outcome["how"] == "acked":
-            status, facts = "SUCCESSFUL", outcome.get("result")
+            facts = outcome.get("result")
+            status = "FAILED" if isinstance(facts, dict) and "unfit" in facts else "SUCCESSFUL"
         else:
             status = "FAILED" if outcome["how"] else "RUNNING" if outcome["state"] == "in_flight" else "READY"
             message = read_message(block(queue._operations.ask("GET", f"/messages/{id}", None, "id")), queue.name, Event())
@@ -138,7 +139,7 @@ class Backend(_BaseBackend):  # type: ignore[misc]
             return None
         task = _tasks[facts["task"]].using(queue_name=queue.name, backend=self.alias)
         result = self._result(task, f"{facts.get('id', id)}:{queue.name}", status, {**facts, **outcome})
-        if status != "SUCCESSFUL" and (trace := queue.trace(id) or outcome.get("error") or outcome.get("reason")):
+        if status != "SUCCESSFUL" and (trace := facts.get("unfit") or queue.trace(id) or outcome.get("error") or outcome.get("reason")):
             raised = ["Exception", *_RAISED.findall(trace)][-1]
             result.errors.append(_base.TaskError(exception_class_path=raised if "." in raised else f"builtins.{raised}", traceback=trace))
         return result
@@ -170,8 +171,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
             reason = text_of(error)
         # It raises if the value is work that has not been done.
         succeeded(value)
-        write_warning(f"the result of message {message.id} cannot be kept: {reason}")
-        return facts
+        write_warning(text := f"the result of message {message.id} cannot be kept: {reason}")
+        return {**facts, "unfit": text}
 
     def _result(self, task: Any, id: str, status: str, facts: Mapping[str, Any]) -> Any:
         attempts, started = facts.get("attempts", 0), _time(facts.get("started_ms"))
