@@ -28,7 +28,7 @@ PAGES = {
     "schedules": r"/schedules",
     "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|reconcile|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",
-    "publish": r"^POST .*/messages$",
+    "publish": r"^POST .*/(messages|held-keys)$",
     "binary": r"/connection$",
     "consume": r"/(receive|stream|stream/end|ack|nack|reject|extend)$",
     "dead-letters": r"/dead|/redrive$",

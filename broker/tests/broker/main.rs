@@ -18,6 +18,7 @@ mod failing;
 mod fairness;
 mod full_disk;
 mod groups;
+mod held_keys;
 mod http;
 mod keys;
 mod life;

@@ -288,6 +288,18 @@ class Schedules(Created):
         self.client.ask("DELETE", f"queue/{self.queue}")
 
 
+class HeldKeys(Created):
+    def create(self, number: int) -> bool:
+        hold = {row: f"{number}-{row}" for row in range(1_000)}
+        queue = f"queue/{self.queue}-{number // 10}"
+        is_declared = number < 200 and self.client.has_room_for("PUT", queue)
+        return is_declared and self.client.has_room_for("POST", f"{queue}/held-keys", holder=str(number), hold=hold)
+
+    def drain(self) -> None:
+        for number in range(self.count // 10 + 1):
+            assert self.client.send(f"DELETE /api/v1/queue/{self.queue}-{number}").status in (200, 404)
+
+
 class Bindings(Created):
     def create(self, number: int) -> bool:
         keys = [f"{number}.{index:0200}" for index in range(100)]
@@ -345,5 +357,5 @@ def when_there_is_room(attempt: Callable[[], bool]) -> None:
 
 ALL = (
     Retries, Leases, Dead, Expired, Reminders, UniqueKeys, Groups, IdempotencyKeys, WebhookIds, Results, Buckets, Queues, Schedules,
-    Bindings, Tokens, Bodies,
+    HeldKeys, Bindings, Tokens, Bodies,
 )  # fmt: skip

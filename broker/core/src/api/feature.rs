@@ -17,6 +17,8 @@ pub enum Feature {
     HighPriorities,
     /// Compressed records, after which a node cannot go back to an earlier version.
     Compression,
+    /// Idempotency keys that are kept until they are released.
+    HeldKeys,
 }
 
 impl Feature {
@@ -28,7 +30,8 @@ impl Feature {
             | Self::DeletingIfEmpty
             | Self::FirstIds
             | Self::HighPriorities
-            | Self::Compression => 4,
+            | Self::Compression
+            | Self::HeldKeys => 4,
         }
     }
 

@@ -13,6 +13,7 @@ mod fault;
 mod feature;
 pub(crate) mod group;
 mod headers;
+mod held_keys;
 mod jobs;
 mod label;
 pub(crate) mod merge_patch;
@@ -46,6 +47,8 @@ pub use feature::Feature;
 pub(crate) use feature::outdated_cluster;
 pub(crate) use headers::base64_len;
 pub use headers::{Headers, HeadersIter, NameFilter};
+pub(crate) use held_keys::{HELD_KEYS_MAX, HELD_PREFIX};
+pub use held_keys::{HeldRows, HoldKeys};
 pub use jobs::{
     FailingJob, FailingWorker, JobFigures, JobHistory, Jobs, RunningJob, Slowdown, Span, Worker,
     Workers,

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Unchanged, again};
 use super::{Broker, Section, detached, in_time};
-use crate::api::{Fault, NewMessage, Rates, Setting, merge_patch};
+use crate::api::{Fault, Feature, HeldRows, HoldKeys, NewMessage, Rates, Setting, merge_patch};
 use crate::audit::Action;
 use crate::catalogue::{AdminChange, Record, tenants_of};
 use crate::name::QueueName;
@@ -61,6 +61,21 @@ impl Broker {
         let keys = messages.iter().map(|message| message.key.clone()).collect();
         let publisher = self.inner.digests.publisher(messages.first().and_then(NewMessage::owner));
         self.look(name, |queue, answer| Command::knows_keys(queue, publisher, keys, answer)).await
+    }
+
+    /// Keeps idempotency keys of one tenant until they are released.
+    pub async fn hold_keys(
+        &self,
+        name: &QueueName,
+        tenant: Option<&str>,
+        request: HoldKeys,
+    ) -> Result<HeldRows, Fault> {
+        request.check()?;
+        // Nothing is wrong with the request, so its sender should try again.
+        let upgraded = self.check_upgraded(Feature::HeldKeys, "keys can be held").await;
+        upgraded.map_err(|fault| Fault::Unavailable(fault.to_string().into()))?;
+        let publisher = self.inner.digests.publisher(tenant);
+        self.ask(name, |queue, answer| Command::hold_keys(queue, publisher, request, answer)).await
     }
 
     /// The rates in force.

@@ -12,6 +12,7 @@
 
 mod carry;
 mod digest;
+mod held;
 mod long;
 pub(crate) mod saved;
 mod shares;
@@ -93,6 +94,7 @@ pub struct DedupIndex {
     digests: Digests,
     store: Store,
     long: Long,
+    held: held::Held,
     window_ms: u64,
     max_bytes: usize,
     dropped: u64,
@@ -119,6 +121,7 @@ impl DedupIndex {
             digests,
             store: Store::default(),
             long: Long::default(),
+            held: held::Held::default(),
             window_ms,
             max_bytes,
             dropped: 0,
@@ -212,13 +215,16 @@ impl DedupIndex {
         self.digests
     }
 
-    fn id(&self, queue: QueueId, key: Key<'_>) -> u128 {
+    pub(crate) fn id(&self, queue: QueueId, key: Key<'_>) -> u128 {
         key.hash.unwrap_or_else(|| self.digests.key(queue, key.text)) ^ key.publisher.0
     }
 
     /// Versions before 0.5.0 leave the tenant out of an entry's id, so only its tag says whose it is.
     fn find(&self, queue: QueueId, key: Key<'_>) -> Option<KeyState> {
         let (store, id, tag) = (self.store(queue), self.id(queue, key), key.publisher.tag());
+        if let Some(mark) = self.held.message(queue, id) {
+            return Some(KeyState::Stored { mark, carried: false, expires: u64::MAX });
+        }
         let is_own = |entry: &Entry| entry.state == KeyState::Claimed || entry.tenant == tag;
         let earlier = || store.get(id ^ key.publisher.0).filter(|entry| entry.tenant == tag);
         store
@@ -288,7 +294,9 @@ impl DedupIndex {
         now: u64,
     ) {
         let (key, expires) = (key.into(), now.saturating_add(self.window_ms(queue)));
-        self.put(self.id(queue, key), queue, (mark, key.publisher.tag()), false, expires);
+        let id = self.id(queue, key);
+        self.held.note(queue, id, mark, false);
+        self.put(id, queue, (mark, key.publisher.tag()), false, expires);
     }
 
     /// Also stores a tenant's key where a leader before 0.5.0 would look for it, unless that place is taken.
@@ -332,6 +340,7 @@ impl DedupIndex {
         self.store_mut(queue).remove_queue(queue);
         self.long.windows.remove(&queue);
         self.newest.remove(&queue);
+        self.hold(queue, std::iter::empty());
     }
 
     /// The live entries whose messages' records lie before `before`, in the order of these, and are not in the dedup log yet:
@@ -357,23 +366,26 @@ impl DedupIndex {
     ) -> impl Iterator<Item = CarriedEntry> {
         let window_ms = self.window_ms(queue);
         let entries = self.store(queue).uncarried(queue, band, before);
-        entries.filter_map(move |entry| live(entry, window_ms, now))
+        let entries = entries.filter_map(move |entry| live(entry, window_ms, now));
+        entries.chain(self.held.uncarried(queue, band, before))
     }
 
-    /// All long entries. They outlast the files of the dedup log, so they are written again before those are freed.
+    /// All long and held entries. They outlast the files of the dedup log, so they are written again before those are freed.
     pub(crate) fn carry_long(&self, now: u64) -> Vec<CarriedEntry> {
-        self.long.store.iter().filter_map(|of| live(of, self.window_ms(of.queue), now)).collect()
+        let long = self.long.store.iter().filter_map(|of| live(of, self.window_ms(of.queue), now));
+        long.chain(self.held.entries()).collect()
     }
 
-    pub(crate) const fn long_len(&self) -> usize {
-        self.long.store.marks()
+    pub(crate) fn long_len(&self) -> usize {
+        self.long.store.marks() + self.held.entries().count()
     }
 
     /// These are durable in the dedup log, and need not be carried again.
     pub(crate) fn carried(&mut self, marks: &[CarriedEntry]) {
-        marks.iter().for_each(|carried| {
-            self.store_mut(carried.queue).set_carried(carried.id, carried.mark.seq)
-        });
+        for CarriedEntry { id, queue, mark, .. } in marks {
+            self.store_mut(*queue).set_carried(*id, mark.seq);
+            self.held.note(*queue, *id, *mark, true);
+        }
     }
 
     /// At load: an entry from the dedup log, see [`decode`]; `at` is its record's stamp. Not for queues that are deleted.
@@ -412,6 +424,7 @@ impl DedupIndex {
         age: u64,
         now: &Stamp,
     ) {
+        self.held.note(queue, id, mark, carried);
         let left = self.window_ms(queue).saturating_sub(age);
         let expires = now.boot_ms.saturating_add(left);
         if left == 0 || self.floors.get(&(queue, tenant)) > Some(&expires) {
@@ -467,7 +480,7 @@ impl DedupIndex {
     /// How many entries there are, without claims.
     #[must_use]
     pub const fn len(&self) -> usize {
-        self.store.marks() + self.long_len()
+        self.store.marks() + self.long.store.marks()
     }
 
     /// There is no entry.

@@ -299,6 +299,10 @@ pub(crate) fn put_transfer(
 
 fn put_target(out: &mut Vec<u8>, to: QueueId, ends: &[(Band, Offset)]) {
     wire::put_number(out, to.0);
+    put_log_ends(out, ends);
+}
+
+pub(crate) fn put_log_ends(out: &mut Vec<u8>, ends: &[(Band, Offset)]) {
     wire::put_list(out, ends, |out, (band, end)| {
         band.put(out);
         wire::put_number(out, end.0);
@@ -311,9 +315,11 @@ pub(crate) fn transfer(from: &mut Reader<'_>) -> Result<Transfer, BadEvent> {
 }
 
 fn target(from: &mut Reader<'_>) -> Result<(QueueId, Vec<(Band, Offset)>), BadEvent> {
-    let to = QueueId(from.number()?);
-    let ends = from.list(END_LEAST, |from| Ok((band(from)?, Offset(from.number()?))))?;
-    Ok((to, ends))
+    Ok((QueueId(from.number()?), log_ends(from)?))
+}
+
+pub(crate) fn log_ends(from: &mut Reader<'_>) -> Result<Vec<(Band, Offset)>, BadEvent> {
+    from.list(END_LEAST, |from| Ok((band(from)?, Offset(from.number()?))))
 }
 
 pub(super) fn put_ids(out: &mut Vec<u8>, ids: &[DeliveryId]) {

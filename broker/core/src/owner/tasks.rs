@@ -7,8 +7,9 @@ use super::deliver::{self, FollowUp};
 use super::shard::Damaged;
 use super::{Owner, backup, observe, publish, reclaim};
 use crate::api::{
-    ActiveThrottle, Balance, Consumer, Declaration, Explained, Hold, Ignored, Paused, QueueId,
-    QueueThrottles, QueueView, Reconcile, Running, Seq, Settled, StoredMessage, Worker,
+    ActiveThrottle, Balance, Consumer, Declaration, Explained, HeldRows, Hold, HoldKeys, Ignored,
+    Paused, QueueId, QueueThrottles, QueueView, Reconcile, Running, Seq, Settled, StoredMessage,
+    Worker,
 };
 use crate::dedup::Publisher;
 use crate::event::{BucketId, Place};
@@ -69,6 +70,19 @@ impl Command {
     ) -> Self {
         task(Some(queue), answer, move |Owner { shard, .. }, answer| {
             drop(answer.send(Ok(publish::knows_keys(shard, queue, publisher, &keys))));
+        })
+    }
+
+    /// It is admitted where it is known what it writes.
+    pub(crate) fn hold_keys(
+        queue: QueueId,
+        publisher: Publisher,
+        request: HoldKeys,
+        answer: ReplyTo<HeldRows>,
+    ) -> Self {
+        task(Some(queue), answer, move |Owner { shard, .. }, answer| {
+            let held = publish::hold_keys(shard, queue, publisher, &request);
+            shard.answer_when_durable(answer, held);
         })
     }
 

@@ -10,10 +10,10 @@ use super::tries::Tries;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, Balance, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
-    DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, Ignored, MessageView,
-    Moved, PAYLOAD_CEILING, Paused, Purged, QueueSettings, Reconcile, RunNow, Running,
-    ScheduleDefinition, ScheduleSelection, ScheduleView, Search, Seq, Settle, Settled, Settlement,
-    StoredMessage, ThrottleView, Trace, Verb,
+    DeadPage, Declaration, Declared, Deleted, Explained, Found, HeldRows, HoldKeys, HoldScope,
+    Ignored, MessageView, Moved, PAYLOAD_CEILING, Paused, Purged, QueueSettings, Reconcile, RunNow,
+    Running, ScheduleDefinition, ScheduleSelection, ScheduleView, Search, Seq, Settle, Settled,
+    Settlement, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::{ConsumerName, QueueName};
@@ -138,6 +138,8 @@ calls! {
     ShowQueues, Read, Queue: pub fn queue_history as queue_history_of(is_day: bool) -> (QueueHistory, u64);
     /// Counts a webhook against its rate. The leader does, so that the rate holds over all nodes.
     Publish, Read, Queue: pub(super) fn take_webhook_turn() -> ();
+    /// Keeps idempotency keys until they are released.
+    Publish, Write, Queue: pub fn hold_keys(request: HoldKeys) -> HeldRows;
 
     /// Ready messages in the order of delivery, without leasing them.
     Consume, Read, Queue: pub fn peek(max: usize) -> Charged<Vec<StoredMessage>>;

@@ -3,8 +3,8 @@
 use super::caller::Local;
 use super::{Error, RateBudget, rights};
 use crate::api::{
-    Cancelled, DeadFilter, DeadMessages, DeadPage, Fault, MessageView, Moved, PAYLOAD_MAX, Purged,
-    Seq, StoredMessage, bounds,
+    Cancelled, DeadFilter, DeadMessages, DeadPage, Fault, HeldRows, HoldKeys, MessageView, Moved,
+    PAYLOAD_MAX, Purged, Seq, StoredMessage, bounds,
 };
 use crate::broker::Standing;
 use crate::name::QueueName;
@@ -46,6 +46,11 @@ pub enum Purge {
 pub(super) type Page<T> = Result<Charged<T>, Error>;
 
 impl Local<'_> {
+    pub(super) async fn hold_keys(&self, request: HoldKeys) -> Result<HeldRows, Error> {
+        let tenant = self.caller.principal.tenant.as_deref();
+        Ok(self.broker.hold_keys(self.name, tenant, request).await?)
+    }
+
     /// A page that cannot be read costs nothing.
     pub(super) async fn page<T>(&self, read: impl Future<Output = Result<T, Fault>>) -> Page<T> {
         let payer = self.caller.payer().filter(|_| !self.caller.is_dashboard);

@@ -52,6 +52,7 @@ impl Queue {
             + of_backlog(&self.settings, Band::DEFAULT) * tracked
             + DETAIL * (self.relocated.len() + self.seen.len() + self.pages.errors.len()) as u64
             + PAGE * self.pages.len() as u64
+            + self.memory_for_held_keys(self.held_keys.len())
             + SESSION * self.sets().len() as u64
             + LOG * self.bands.len().saturating_sub(1) as u64
             + self.groups.as_ref().map_or(0, |groups| {

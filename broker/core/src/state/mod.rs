@@ -13,6 +13,7 @@ mod buried;
 mod errors;
 mod expiry;
 pub(crate) mod groups;
+pub(crate) mod held_keys;
 mod index;
 mod lease;
 mod lease_ranges;

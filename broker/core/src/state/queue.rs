@@ -130,6 +130,7 @@ pub struct Queue {
     pub(super) keyed_last: u64,
     pub(super) pacing: Option<Box<Pacing>>,
     pub(super) groups: Option<Box<super::groups::Groups>>,
+    pub(super) held_keys: super::held_keys::HeldKeys,
     /// Empty unless the broker has a retention.
     pub(super) seen: BTreeMap<Place, Seen>,
     /// Only of deliveries that are cancelled, or have reported progress.

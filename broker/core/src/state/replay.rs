@@ -1,7 +1,7 @@
 //! A shard from its event log.
 
 use super::balance::{self, Reconciled};
-use super::{Frame, Shard, groups, pages};
+use super::{Frame, Shard, groups, held_keys, pages};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::wire::Reader;
 use crate::event::{BadEvent, Entry, Event};
@@ -41,6 +41,7 @@ enum Step {
     Groups(QueueId, groups::Change),
     Pages(QueueId, pages::Change),
     Reconciled(QueueId, Reconciled),
+    HeldKeys(QueueId, held_keys::Change),
 }
 
 impl Step {
@@ -49,6 +50,11 @@ impl Step {
             Self::Event(event) => shard.apply(event, frame),
             Self::Groups(queue, change) => shard.change_groups(*queue, change),
             Self::Pages(queue, change) => shard.change_pages(*queue, change, frame),
+            Self::HeldKeys(queue, change) => {
+                if let Some(mut queue) = shard.queue_mut(*queue) {
+                    queue.change_held_keys(change);
+                }
+            }
             Self::Reconciled(queue, event) => {
                 if let Some(mut queue) = shard.queue_mut(*queue) {
                     queue.reconcile(event);
@@ -103,6 +109,11 @@ impl Replay {
                 if let Ok(event) = Reconciled::decode(Reader::new(rest)) =>
             {
                 self.step(Step::Reconciled(queue, event));
+            }
+            Entry::Newer { kind: held_keys::KIND, queue, ref rest }
+                if let Ok(change) = held_keys::Change::decode(Reader::new(rest)) =>
+            {
+                self.step(Step::HeldKeys(queue, change));
             }
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);

@@ -54,6 +54,7 @@ impl Queue {
         let now = QUEUE * (1 + self.bands.len() as u64)
             + BALANCE * u64::from(!self.bands.is_empty())
             + ENTRY * entries
+            + super::held_keys::KEY_STORED * self.held_keys.len() as u64
             + PAGE * self.pages.len() as u64
             + self.groups.as_ref().map_or(0, |of| of.snapshot_bytes())
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)

@@ -180,6 +180,9 @@ impl Shard {
             for change in queue.groups.iter().flat_map(|of| of.snapshot()) {
                 to.put_more(groups::KIND, *id, change.encode());
             }
+            for change in queue.held_keys.snapshot() {
+                to.put_more(super::held_keys::KIND, *id, change.encode());
+            }
             if let Some(body) = queue.ledger_snapshot().filter(|_| self.stores_balances) {
                 to.put_more(balance::KIND, *id, body);
             }
@@ -402,6 +405,11 @@ impl<'a> Load<'a> {
                     if kind == balance::KIND {
                         self.queue(&from)?.restore_ledger(body)?;
                         (self.has_ledger, shard.stores_balances) = (true, true);
+                        continue;
+                    }
+                    if kind == super::held_keys::KIND {
+                        let change = super::held_keys::Change::decode(body)?;
+                        self.queue(&from)?.change_held_keys(&change);
                         continue;
                     }
                     if kind == pages::KIND {

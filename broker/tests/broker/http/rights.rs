@@ -22,7 +22,7 @@ pub(crate) const ALLOWED: [(&str, &str); 18] = [
     ("w!", "AmqpConnections"),
     ("wcd", "Routing"),
     ("cd", "Hold"),
-    ("p", "Publish PublishToQueues"),
+    ("p", "Publish PublishToQueues HoldKeys"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
     ("d", "Change Delete Purge Reconcile Pause Resume Cancel Redrive RunNow"),

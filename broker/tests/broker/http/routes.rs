@@ -15,6 +15,7 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "yearly" if method == "PUT" => r#"{"cron":"@yearly"}"#,
         "add" | "remove" => r#"{"exchanges":{"a.x":{}}}"#,
         "hold" => r#"{"for_ms":0}"#,
+        "held-keys" => r#"{"holder":"x"}"#,
         "reconcile" => r#"{"action":"release"}"#,
         "redrive" => r#"{"all":true}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,

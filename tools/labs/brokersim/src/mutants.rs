@@ -39,6 +39,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("complete_groups_not_released", "storm --features groups --faults crash", Seed(1)),
     ("parts_freed_on_delivery", "storm --features large --faults crash", Seed(1)),
     ("cancel_not_stored", "storm --features cancelling --faults crash", Seed(2)),
+    ("held_keys_not_loaded", "storm --features held-keys --faults crash", Seed(1)),
     ("skips_unfinished", "storm --features load --faults crash", Seed(3)),
     ("UnwrittenDataBlocksSnapshots", "full-disks", Check("clusterlab mutants")),
     ("DamageIsFinal", "bit-rot", Check("planted_faults_of_damage_are_found")),

@@ -67,7 +67,11 @@ impl Plan {
         });
         let mut features = subset(chance, |feature| match feature {
             Feature::Load => 2,
-            Feature::Cancelling | Feature::Groups | Feature::Large | Feature::Model => 0,
+            Feature::Cancelling
+            | Feature::Groups
+            | Feature::HeldKeys
+            | Feature::Large
+            | Feature::Model => 0,
             _ => 3,
         });
         // Drawn on the side, so that the seeds which tests name keep their runs.
@@ -90,6 +94,7 @@ impl Plan {
         let mut features = subset(chance, |feature| match feature {
             Feature::Model => 2,
             Feature::Load => 4,
+            Feature::HeldKeys => 0,
             _ => 10,
         });
         features.extend(chance.bool().then_some(Feature::Model));
@@ -99,10 +104,11 @@ impl Plan {
     /// All is drawn in any case, so a run stays the same when its plan is given.
     pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
         let draw = if self.single { Self::draw_for_single } else { Self::draw_for_cluster };
-        let (mut scenes, features, faults) = draw(chance);
+        let (mut scenes, mut features, faults) = draw(chance);
         let mut side = Rng::with_seed(chance.get_seed() ^ 0x0d);
         scenes.extend((side.u8(..20) == 0).then_some(Scene::MissingMessage));
         scenes.extend((side.u8(..20) == 0).then_some(Scene::FlippedBits));
+        features.extend((side.u8(..4) == 0).then_some(Feature::HeldKeys));
         if self.scenes.is_empty() {
             self.scenes = scenes;
             // After other faults, leaders still move for a while, and nodes are on probation.

@@ -122,6 +122,7 @@ impl Loader {
         let (cursor, known) =
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
         let (digests, window_ms) = (shard.dedup.digests(), shard.dedup.window_ms(queue));
+        let held_from = shard.dedup.held_from(queue, band);
         let notes = self.notes(shard, queue, band);
         let lane = shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
         // The load has read none of its keys.
@@ -134,7 +135,8 @@ impl Loader {
             let waiting = find_waiting(&log, band, cursor, &time, None)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();
-            let from = keys_since(&log.own, &time, window_ms, || false).max(known);
+            let from = keys_since(&log.own, &time, window_ms, || false);
+            let from = from.min(held_from.max(log.own.head())).max(known);
             let has_all_keys = published_keys(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.text.to_owned(), key.publisher, entry, millis));
             })?;

@@ -173,6 +173,9 @@ pub(crate) fn load(
     if has_lost_events {
         find_relocated(&mut state, &side_log, time)?;
     }
+    if !planted!("held_keys_not_loaded") {
+        state.queues().for_each(|(id, queue)| dedup.hold(id, queue.held_keys().keys()));
+    }
     let saved = restore_carried(&mut dedup, &dedup_log, listed.len(), time)?;
     let mut queues = ByQueue::default();
     let mut next_seq = ByQueue::default();
@@ -223,8 +226,9 @@ pub(crate) fn load(
                 let saved_to =
                     saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
                 let is_shared = || dedup.tenancy.is_shared(runtime.meta.name.as_str());
-                let keys_from =
-                    keys_since(&log.own, time, dedup.window_ms(id), is_shared).max(saved_to);
+                let keys_from = keys_since(&log.own, time, dedup.window_ms(id), is_shared)
+                    .min(dedup.held_from(id, band).max(log.own.head()))
+                    .max(saved_to);
                 let has_all = published_keys(
                     &log,
                     band,
@@ -470,10 +474,11 @@ fn restore_carried(
 ) -> Result<BTreeMap<(QueueId, Band), Offset>, LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
     let (now, mut saved, mut count) = (time.stamp(), BTreeMap::new(), 0);
-    let has_long = dedup.long_window_ms().is_some();
+    let (has_long, has_held) = (dedup.long_window_ms().is_some(), dedup.has_held());
     for part in dedup_parts(log) {
         // Long entries may be in any file, and so may those of a quiet tenant or queue.
-        let has_enough = count >= DEDUP_READ && queues == 1 && !dedup.tenancy.is_used();
+        let has_enough =
+            count >= DEDUP_READ && queues == 1 && !dedup.tenancy.is_used() && !has_held;
         if has_enough && !has_long {
             break;
         }

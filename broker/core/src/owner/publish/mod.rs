@@ -7,6 +7,7 @@ mod capacity;
 mod dead;
 mod follow_ups;
 mod groups;
+mod held_keys;
 mod idempotency;
 mod job;
 mod large;
@@ -23,6 +24,7 @@ mod upcoming;
 pub(super) use admit::full_fault;
 pub(super) use capacity::Stop;
 pub(super) use dead::too_many_dead;
+pub(super) use held_keys::hold_keys;
 pub(super) use idempotency::knows_keys;
 pub(super) use memory::no_memory;
 

@@ -4,8 +4,9 @@ use super::Sink;
 use super::admit::encoding_max;
 use super::groups::{self, Gathered};
 use super::job::Job;
+use super::prefix_bytes::is_moving;
 use super::unique::{Unique, Verdict};
-use crate::api::{Fault, IdHasher, Published};
+use crate::api::{Fault, HELD_PREFIX, IdHasher, Published};
 use crate::bounds;
 use crate::dedup::Look;
 use crate::owner::shard::Shard;
@@ -50,7 +51,8 @@ pub(super) fn look_ahead(
         // Two keys with the same half only end a chunk early.
         let half = job.key_hashes[at].map(|hash| (hash >> 64) as u64);
         // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
-        let (look, hash) = match job.key(at, shard.dedup.digests()) {
+        let key = job.key(at, shard.dedup.digests());
+        let (look, hash) = match key {
             None => (Look::New, 0),
             Some(_) if half.is_some_and(|half| keys.contains(&half)) => (Look::InProgress, 0),
             Some(key) => {
@@ -59,9 +61,16 @@ pub(super) fn look_ahead(
                 (shard.dedup.look_for(job.queue, key, (message, hash), now), hash)
             }
         };
+        let held = key.and_then(|key| shard.dedup.held(job.queue, key));
+        let needs_hold = key.is_some_and(|key| key.text.starts_with(HELD_PREFIX));
+        if needs_hold && held.is_none() && !is_moving(message) {
+            let why = format!("an idempotency key that begins with {HELD_PREFIX:?} must be held");
+            job.answers[at] = Some(Err(Fault::Unavailable(why.into())));
+            continue;
+        }
         let look = match look {
             Look::Stored { seq, .. } | Look::OtherContent(seq)
-                if shard.state.has_lost_its_key(job.queue, seq) =>
+                if held != Some(true) && shard.state.has_lost_its_key(job.queue, seq) =>
             {
                 let durable = shard.journal.is_idle()
                     || job.events > 0 && job.events <= shard.journal.durable();

@@ -81,7 +81,8 @@ impl Reclaimer {
         }
     }
 
-    /// Frees the files before `to`, after a copy of the long entries. A full disk gets its files even if that does not fit.
+    /// Frees the files before `to`, after a copy of the long entries. A full disk gets its files even if that does not fit,
+    /// unless held keys would be lost.
     fn free_dedup(&mut self, shard: &mut Shard<impl Sink>, to: Offset) {
         let (log, account) = (shard.dedup_log.clone(), shard.shared.account.clone());
         let files = log.segments();
@@ -97,10 +98,11 @@ impl Reclaimer {
         let at = shard.time.stamp();
         let fits = copied == 0 || shard.funds.balance.allows(Class::Copy, copied, log.room());
         let entries = fits.then(|| shard.dedup.carry_long(at.boot_ms));
+        let may_drop = is_full && !shard.dedup.has_carried_held();
         self.keys.frees = true;
         let work = shard.block(move || {
             let is_copied = entries.is_some_and(|all| write(&account, &log, &at, &all).is_ok());
-            if (is_copied || is_full)
+            if (is_copied || may_drop)
                 && let Err(error) = log.truncate_before(to)
             {
                 tracing::warn!(%error, "old idempotency keys cannot be deleted");

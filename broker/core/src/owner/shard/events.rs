@@ -7,7 +7,7 @@ use crate::api::{Fault, QueueId};
 use crate::event::{Entry, Event};
 use crate::owner::command::ReplyTo;
 use crate::reserve;
-use crate::state::{Frame, groups};
+use crate::state::{Frame, groups, held_keys};
 use crate::timetable::Change;
 use futures_util::FutureExt;
 use std::time::Duration;
@@ -84,6 +84,19 @@ impl<D: Sink> Shard<D> {
     pub(crate) fn change_groups(&mut self, queue: QueueId, change: &groups::Change) {
         self.journal.push(&Entry::Newer { kind: groups::KIND, queue, rest: change.encode() }, None);
         self.state.change_groups(queue, change);
+    }
+
+    /// The same for its held keys.
+    pub(crate) fn change_held_keys(&mut self, queue: QueueId, changes: &[held_keys::Change]) {
+        let Some(mut state) = self.state.queue_mut(queue) else { return };
+        for change in changes {
+            let entry = Entry::Newer { kind: held_keys::KIND, queue, rest: change.encode() };
+            self.journal.push(&entry, None);
+            state.change_held_keys(change);
+        }
+        if !changes.is_empty() {
+            self.dedup.hold(queue, state.held_keys().keys());
+        }
     }
 
     pub(crate) fn answer_when_durable<T: Send + 'static>(

@@ -47,6 +47,11 @@ pub(in crate::http) async fn publish(call: &mut Call<'_>) -> Given {
     given
 }
 
+pub(in crate::http) async fn hold_keys(call: &mut Call<'_>) -> Given {
+    let request = call.json().await?;
+    Ok(Answer::json(200, &call.caller.hold_keys(call.queue()?, request).await?))
+}
+
 /// Holds a refusal back if its client did not wait as it was told.
 pub(super) async fn pause(peer: &Peer, hint: Duration) {
     let wait = peer.refused(hint);

@@ -6,7 +6,9 @@ use super::{
     Content, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search, webhook,
 };
 use crate::access::Grant;
-use crate::api::{Balance, FaultKind, Moved, Purged, QueueSettings, ThrottleView};
+use crate::api::{
+    Balance, FaultKind, HeldRows, HoldKeys, Moved, Purged, QueueSettings, ThrottleView,
+};
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
@@ -340,6 +342,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     )
     .body(&[json(schema!(ReconcileRequest))])
     .errors(&[Code::Fault(FaultKind::Unknown)]),
+    post(
+        "/api/v1/queue/{queue}/held-keys",
+        endpoint!(HoldKeys, Publish, publish::hold_keys),
+        "Keeps idempotency keys until they are released. It can be repeated.",
+        &[ok("All rows that the holder holds now.", json(schema!(HeldRows)))],
+    )
+    .body(&[json(schema!(HoldKeys))])
+    .errors(&[Code::Fault(FaultKind::Limited), Code::Fault(FaultKind::Unknown)]),
     search::SEARCH,
     search::RUN,
     search::TRACE,

@@ -73,6 +73,7 @@ pub(super) fn play(run: &mut Run, queue: &str, token: &str) {
         run.must(&line, Value::Null);
     }
     run.must("POST /amqp/routing/remove", binding(queue, 0));
+    run.must(&format!("POST /queue/{queue}/held-keys"), json!({ "holder": "x", "release": [1] }));
     run.must(&format!("POST /queue/{queue}/reconcile"), json!({ "action": "release" }));
     run.must(&format!("POST /queue/{queue}/purge"), json!({ "dead": true }));
 }

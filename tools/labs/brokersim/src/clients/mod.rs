@@ -4,6 +4,7 @@ pub(crate) mod amqp;
 mod backups;
 mod cancelling;
 mod groups;
+mod held_keys;
 mod large;
 mod model;
 mod ordered;
@@ -44,6 +45,7 @@ pub(crate) enum Feature {
     Cancelling,
     Groups,
     Model,
+    HeldKeys,
 }
 
 impl Feature {
@@ -78,6 +80,7 @@ impl Feature {
             }
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
             Self::Large => Box::pin(large::start(chance.fork()).await),
+            Self::HeldKeys => Box::pin(held_keys::start(chance.fork()).await),
             Self::Groups => Box::pin(groups::start(chance.fork()).await),
             Self::Cancelling => Box::pin(cancelling::start(chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
