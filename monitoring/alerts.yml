@@ -183,3 +183,14 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The copy of shard {{ $labels.shard }} on node {{ $labels.node }} has been out of sync for 15 minutes"}
+      # These need the metrics of `plimsoll relay --metrics-listen`.
+      - alert: PlimsollOutboxLags
+        expr: max without (instance, pod) (plimsoll_relay_lag_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A job for queue {{ $labels.queue }} is stuck in the outbox. The relay's log says why"}
+      - alert: PlimsollRelayWithoutDatabase
+        expr: plimsoll_relay_database_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The relay {{ $labels.instance }} cannot read its outbox. Its log says why"}

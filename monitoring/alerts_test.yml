@@ -434,3 +434,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, queue: q, job_name: mail}
             exp_annotations: {summary: "Job mail takes more than three times as long as usual"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_relay_lag_seconds{instance="a",queue="stuck"}', values: '0+60x10'}
+      - {series: 'plimsoll_relay_lag_seconds{instance="b",queue="stuck"}', values: '0+60x10'}
+      - {series: 'plimsoll_relay_lag_seconds{instance="a",queue="busy"}', values: '2x10'}
+      - {series: 'plimsoll_relay_database_up{instance="a"}', values: '1x10'}
+      - {series: 'plimsoll_relay_database_up{instance="c"}', values: '1 0x9'}
+    alert_rule_test:
+      - {alertname: PlimsollOutboxLags, eval_time: 2m, exp_alerts: []}
+      - alertname: PlimsollOutboxLags
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: stuck}
+            exp_annotations: {summary: "A job for queue stuck is stuck in the outbox. The relay's log says why"}
+      - {alertname: PlimsollRelayWithoutDatabase, eval_time: 2m, exp_alerts: []}
+      - alertname: PlimsollRelayWithoutDatabase
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: c}
+            exp_annotations: {summary: "The relay c cannot read its outbox. Its log says why"}

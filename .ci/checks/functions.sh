@@ -35,7 +35,7 @@ first_builds() {
     "${tree[@]}" -p plimsoll-log >"$SCRATCH/engine"
     "${tree[@]}" -p plimsoll-command --no-default-features >"$SCRATCH/trial"
     # The crate cc compiles C, and Luau is written in C++.
-    if grep -E '^(plimsoll-broker|cc )' "$SCRATCH/engine" || grep -E '^(mlua|luau)' "$SCRATCH/trial"; then
+    if grep -E '^(plimsoll-broker|cc )' "$SCRATCH/engine" || grep -E '^(mlua|luau|sqlx)' "$SCRATCH/trial"; then
         echo "a first command needs those crates"
         return 1
     fi

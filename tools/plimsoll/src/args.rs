@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Commands to run a broker:", "serve settings ready top cluster token backup definitions"),
     (
         "Commands for applications and their jobs:",
-        "queue jobs workers schedule throttle forward amqp",
+        "queue jobs workers schedule throttle forward relay amqp",
     ),
     ("Commands to check a data directory or a disk:", "pressure verify repair inspect pool bench"),
     ("Commands for the logs of an embedded engine:", "append read logs truncate delete"),
@@ -66,6 +66,8 @@ enum Command {
     Workers(jobs::Workers),
     Schedule(schedule::Schedules),
     Forward(forward::Forward),
+    #[cfg(feature = "relay")]
+    Relay(crate::relay::Relay),
     Top(top::Top),
     Throttle(throttle::Throttle),
     Amqp(amqp::Amqp),
@@ -131,6 +133,8 @@ impl Cli {
             Command::Jobs(jobs) => jobs.run(self.json),
             Command::Workers(workers) => workers.run(self.json),
             Command::Schedule(schedule) => schedule.run(self.json),
+            #[cfg(feature = "relay")]
+            Command::Relay(relay) => relay.run(self.json),
             Command::Forward(forward) => forward.run(self.json),
             Command::Top(top) => top.run(self.json),
             Command::Amqp(amqp) => amqp.run(self.json),

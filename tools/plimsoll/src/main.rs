@@ -8,6 +8,8 @@ mod args;
 mod balance;
 
 mod manual;
+#[cfg(feature = "relay")]
+mod relay;
 mod remote;
 mod serve;
 mod signals;

@@ -3,6 +3,7 @@
 
 mod backlog;
 mod buffered;
+mod relay;
 mod round;
 mod wire;
 

@@ -58,7 +58,12 @@ impl Queue {
         &self.name
     }
 
-    async fn ask(&self, method: Method, below: &str, body: Option<Value>) -> Result<Reply, Error> {
+    pub(crate) async fn ask(
+        &self,
+        method: Method,
+        below: &str,
+        body: Option<Value>,
+    ) -> Result<Reply, Error> {
         let path = queue_path(&self.name)? + below;
         let body = body.map(|body| body.to_string()).unwrap_or_default();
         self.client.ask(Ask::new(Lane::Other, method, path, body)).await

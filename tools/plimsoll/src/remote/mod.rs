@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod definitions;
 pub(crate) mod forward;
 pub(crate) mod jobs;
+pub(crate) mod metrics;
 pub(crate) mod queue;
 pub(crate) mod schedule;
 pub(crate) mod throttle;

@@ -110,7 +110,8 @@ impl Forward {
         let queue = client.queue(&self.queue);
         let view = queue.show().await?;
         let mut caller = Caller::new(self, target, template, view);
-        let mut metrics = Metrics::bind(self.metrics_listen).await?;
+        let mut server = remote::metrics::Server::bind(self.metrics_listen).await?;
+        let mut metrics = Metrics::default();
         // The credit is the bound on calls at once. Nothing is fetched ahead, because a throttle counts deliveries.
         let subscribe = queue.subscribe().credit(self.concurrency).consumer("forward");
         let throttles = self.throttle.iter().cloned();
@@ -137,9 +138,9 @@ impl Forward {
                     Some(Err(error)) => ended = Err(error.into()),
                     None => break,
                 },
-                stream = metrics.accept() => {
+                stream = server.accept() => {
                     let text = metrics.text(&self.queue, caller.remaining(), caller.failures);
-                    metrics.answer(stream, text);
+                    server.answer(stream, text);
                 }
                 _ = looks.tick() => {
                     let now = messages.trouble();
