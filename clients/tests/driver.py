@@ -120,7 +120,11 @@ async def behave(message):
         case "hold":
             await blocking(await_release)
         case "hang":
-            emit(lease_lost=await blocking(message.lease_lost.wait))
+            try:
+                await blocking(message.lease_lost.wait)
+            finally:
+                # A strict lease also cancels an async handler.
+                emit(lease_lost=message.lease_lost.is_set())
             await blocking(await_release)
         case "stuck":
             await done((asyncio if IS_ASYNC else threading).Event().wait())

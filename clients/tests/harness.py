@@ -21,6 +21,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     def __init__(self, broker, faults):
         super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.broker, self.faults, self.seen, self.peers = broker, faults, [], set()
+        self.posted = []
         self.rewrite, self.without_receipt, self.receipts = str, None, []
         self.passed = ["Content-Type", "Intended-Path", "Job-Receipt", "Job-Queue", "Job-Serves-Queue"]
         self.url = f"http://127.0.0.1:{self.server_port}/mq/"
@@ -45,6 +46,8 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
         verb = self.path.rsplit("/", 1)[1]
         if verb != "healthz":
             self.server.seen.append(verb)
+        if self.command == "POST":
+            self.server.posted.append(verb)
         self.server.peers.add(self.client_address)
         fault = (self.server.faults.get(verb) or [None]).pop(0)
         if verb == "messages":

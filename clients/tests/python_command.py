@@ -37,7 +37,7 @@ class Printer(sentry_sdk.Transport):
         if event := envelope.get_event():
             raised = event.get("exception", {"values": [{}]})["values"][-1].get("type", "")
             os.write(1, (__import__("json").dumps([event["logentry"]["message"], raised]) + "\\n").encode())
-sentry_sdk.init("http://key@127.0.0.1/1", transport=Printer)
+sentry_sdk.init("http://key@127.0.0.1/1", transport=Printer, auto_enabling_integrations=False)
 """
 
 

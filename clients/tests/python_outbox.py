@@ -91,8 +91,7 @@ async def add_trace_async(message, next):
     return await add_trace(message, next)
 
 
-def charge(amount: Decimal = Decimal(0)):
-    return str(amount)
+def charge(amount: str = "", fee: Decimal = Decimal(0)): ...
 
 
 class Outbox(Host):
@@ -128,14 +127,14 @@ class Outbox(Host):
         self.assertEqual(resources.files("plimsoll_client.migrations").joinpath("schema.sql").read_text(), SCHEMA)
 
     def test_a_row_has_what_a_direct_call_sends(self):
-        outbox(self.charge.options(priority=7, delay_ms=5, headers={"a": "%s :b \0 ü"}), self.observer).enqueue(Decimal("9.90"))
+        outbox(self.charge.options(priority=7, delay_ms=5, headers={"a": "%s :b \0 ü"}), self.observer).enqueue(fee=Decimal("9.90"))
         outbox(self.charge.options(key="order 1"), self.observer).enqueue()
         outbox(self.client.queue("plain"), self.observer).publish_all([b"\xff", ("text", {"key": "own"})])
         outbox(self.jobs, self.observer).enqueue("other", unique=True)
         outbox(self.charge, self.observer).enqueue_all([])
         first, keyed, binary, text, unique = self.take_rows()
-        headers = {"a": "%s :b \0 ü", "job": "charge", "plimsoll-typed": "amount", "traceparent": "shop 1"}
-        line = {"content_type": "application/json", "priority": 7, "delay_ms": 5, "headers": headers, "payload": '{"amount":"9.90"}'}
+        headers = {"a": "%s :b \0 ü", "job": "charge", "plimsoll-typed": "fee", "traceparent": "shop 1"}
+        line = {"content_type": "application/json", "priority": 7, "delay_ms": 5, "headers": headers, "payload": '{"fee":"9.90"}'}
         self.assertHas(first, queue="shop", message=line, settings={**DEFAULTS, "max_attempts": 3}, member_of=None)
         self.assertEqual((keyed["message"]["idempotency_key"], text["message"]["idempotency_key"]), ("order 1", "own"))
         self.assertHas(binary, queue="plain", settings=None, message={"payload_base64": "/w==", "headers": {"traceparent": "plain 2"}})

@@ -91,7 +91,7 @@ class Addresses(Case):
         worker = self.start("work", lease_ms=600_000)
         self.assertEqual([worker.event().get("id"), worker.event().get("id")], ids)
         self.until_queue("totals.acked", 2)
-        self.assertEqual((first.seen, second.seen[:3]), (["receive", "ack"], ["ack", "receive", "ack"]))
+        self.assertEqual((first.posted, second.posted[:3]), (["receive", "ack"], ["ack", "receive", "ack"]))
         self.assertHas(self.ask("GET")["totals"], delivered=2)
 
     def test_calls_that_fail_together_move_on_once(self):

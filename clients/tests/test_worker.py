@@ -87,7 +87,7 @@ class Worker(Case):
         proxy = self.proxy(receive=[(502, {}, b"")], ack=[(503, {}, b""), "lose"])
         self.add()
         self.start("work")
-        until(lambda: proxy.seen[:6] == ["receive", "receive", "ack", "ack", "ack", "receive"])
+        until(lambda: proxy.posted[:6] == ["receive", "receive", "ack", "ack", "ack", "receive"])
         self.assertHas(self.ask("GET")["totals"], acked=1, delivered=1)
 
     def test_a_restart_behind_a_balancer_costs_short_pauses_and_no_attempt(self):

@@ -33,6 +33,7 @@ class Attempt:
     _timer: asyncio.TimerHandle | None = None
     _child: Child | None = None
     _on_wait: Callable[[bool], None] | None = None
+    _verdict: Settlement | None = None
     _waits = 0
     gives_way = False
 
@@ -60,10 +61,12 @@ class Attempt:
             else:
                 started = threads.submit(lambda: context.copy().run(call_in_thread, route, message, bool(loop)) if self._begin() else None)
             outcome: Settlement | Awaiting | None = await self._watch(started)
-            if not isinstance(outcome, Awaiting):
-                return outcome
-            assert loop
-            return await self._watch(loop.start(lambda: outcome.value, message, lambda: True))
+            if isinstance(awaiting := outcome, Awaiting):
+                assert loop
+                outcome = await self._watch(loop.start(lambda: awaiting.value, message, lambda: True))
+            assert not isinstance(outcome, Awaiting)
+            # A task that is cancelled for its lost lease has failed, as a child's job that is killed for it.
+            return self._verdict if self._verdict and outcome is GIVE_BACK else outcome
         finally:
             self._lease.on_lost = self._lease.lost.job = self._on_wait = None
             if self._timer:
@@ -119,11 +122,13 @@ class Attempt:
         self._on_wait(begins)
 
     def _on_lost(self, reason: str, is_strict: bool) -> None:
-        if self._child and self._lease.lost.is_cancelled:
+        is_cancelled, failure = self._lease.lost.is_cancelled, Settlement("nack", {"error": f"the lease was lost: {reason}"})
+        if self._child and is_cancelled:
             self._child.interrupt(CANCELLED, CANCEL_SIGNAL)
         elif self._child:
-            self.interrupt(Settlement("nack", {"error": f"the lease was lost: {reason}"}))
-        elif (is_strict or self._lease.lost.is_cancelled) and self._runners.loop and self.running:
+            self.interrupt(failure)
+        elif (is_strict or is_cancelled) and self._runners.loop and self.running:
+            self._verdict = None if is_cancelled else failure
             # The nack waits for the handler's end, because it frees the message's keys.
             self._runners.loop.interrupt(self.running)
 
