@@ -145,6 +145,20 @@ in_node_hosts() {
     suite node node_hosts.py
 }
 
+# Python 3.14 evaluates annotations in another way.
+in_python_314() {
+    local projects=$SCRATCH/3.14 HOSTS=$SCRATCH/3.14/hosts packages
+    if ! conda_tools python-3.14 python=3.14; then
+        skipped "the client under Python 3.14: that needs micromamba, and conda-forge"
+        return
+    fi
+    mkdir "$projects"
+    install python 2
+    mapfile -t packages < <(grep -E '^(freezegun|opentelemetry|pydantic|time-machine)' "$TESTS/requirements.txt")
+    pip install --quiet "${packages[@]}"
+    LONG=1 suite threads python_jobs.py
+}
+
 # The clients of the last release must work with this broker. They and their suites come from git.
 released_clients() {
     local tree=$SCRATCH/release clone=$SCRATCH/release projects=$SCRATCH/release name
@@ -218,7 +232,7 @@ if [[ $FULL == 1 ]]; then
         skipped "the clients of $RELEASE: this clone lacks that commit"
     fi
     together in_web_servers
-    together in_node_hosts
+    together in_node_hosts in_python_314
 else
-    echo "left out without PLIMSOLL_FULL=1: the clients of $RELEASE, node_hosts.py, and the whole suite under ${servers[*]}"
+    echo "left out without PLIMSOLL_FULL=1: the clients of $RELEASE, node_hosts.py, Python 3.14, and the whole suite under ${servers[*]}"
 fi
