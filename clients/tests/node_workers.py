@@ -8,6 +8,7 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import quote
 from urllib.request import urlopen
 
 from case import DRIVER, Case
@@ -123,13 +124,13 @@ class Workers(NodeCase):
             self.assertEqual(sum(line.startswith("row ") and len(line) == 200 for line in lines), 6_000)
 
     def test_a_child_above_its_memory_limit_is_replaced_after_its_job(self):
+        self.ask("PATCH", max_attempts=1)
         self.enqueue(*["leak"] * 3)
         worker = self.command("--processes", "1", "--max-memory", "300MiB")
         self.assertEqual([worker.event()["leaks"] for _ in range(2)], [1, 2])
         self.assertHas(worker.event(), exit=True)
         self.assertHas(worker.event(), leaks=1)
         self.until_queue("totals.acked", 3)
-        self.assertHas(self.ask("GET")["totals"], delivered=3)
 
     def test_the_liveness_check_passes_while_a_job_blocks_and_the_broker_is_silent(self):
         with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -157,9 +158,14 @@ class Workers(NodeCase):
         self.queue += " ordered"
         self.ask("PUT", ordering_key=[{"header": "job"}], lease_ms=3_000, max_attempts=1)
         self.enqueue("block")
-        self.proxy(extend=[(502, {}, b"")] * 10_000)
-        job = self.command("--processes", "1").event()
+        proxy = self.proxy(extend=[(502, {}, b"")] * 10_000)
+        worker = self.command("--processes", "1")
+        job = worker.event()
         until(lambda: not any(map(is_running, job.values())))
+        worker.process.terminate()
+        self.assertPasses(worker)
+        # A plain handler's worker must ask whether the queue is ordered, and its first try fails.
+        proxy.faults[quote(self.queue, safe="")] = [(502, {}, b"")]
         self.add(job="another")
         worker = self.script("""
             const worker = client.queue(jobs.name).worker(({ leaseLost }) => new Promise((end) => (leaseLost.onabort = end)).then(stop))

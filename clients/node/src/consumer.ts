@@ -83,7 +83,7 @@ export class Consumer {
   constructor(plan: Plan, arrivals: Arrivals, served: string[]) {
     this.#plan = plan
     // In an ordered queue, the end of a lease lets the next message with that key begin.
-    this.#leases = new Leases(plan.queue, () => plan.strictLeases || this.#endings.isOrdered)
+    this.#leases = new Leases(plan.queue, () => plan.strictLeases || this.#endings.isOrdered())
     this.#endings = new Endings(plan, (lease, route) => this.#run(lease, readMessage(lease, plan.queue.name), route))
     this.#linger = new Linger(plan.concurrency)
     this.#served = served

@@ -36,7 +36,7 @@ function byOwnRules(settlement: Settlement, { maxAttempts = Infinity, retryDelay
 export class Endings {
   /** Those under which hooks are running. */
   readonly leases = new Set<Lease>()
-  isOrdered = false
+  #isOrdered = false
   #hasAnswer = false
   #maxAttempts?: number
   #asking?: Promise<void>
@@ -51,12 +51,18 @@ export class Endings {
     this.#hasAnswer ||= Boolean(settings)
     if (settings?.max_attempts === undefined) return
     this.#maxAttempts = Number(settings.max_attempts) || Infinity
-    this.isOrdered = Array.isArray(settings.ordering_key) && settings.ordering_key.length > 0
+    this.#isOrdered = Array.isArray(settings.ordering_key) && settings.ordering_key.length > 0
   }
 
   /** A plain handler's worker has not read the settings yet, and the broker may be away when they are needed. */
   noteArrival(): void {
     if (!this.#hasAnswer) void this.#refresh()
+  }
+
+  /** Until the broker has said so, each call asks it again. */
+  isOrdered(): boolean {
+    this.noteArrival()
+    return this.#isOrdered
   }
 
   #refresh(): Promise<void> | undefined {
