@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 use sqlx::PgConnection;
 use std::collections::BTreeMap;
 
-const ROWS_MAX: usize = 500;
+/// Every broker takes so many in a request.
+const ROWS_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub(super) enum Error {
@@ -39,7 +40,7 @@ impl From<plimsoll_client::Error> for Error {
 #[derive(Debug)]
 pub(super) struct Mover {
     queue: Queue,
-    /// The most rows of the next batch. It halves until a bad row is alone.
+    /// The most rows of the next batch. It halves until a bad row is alone, or until the broker has room for it.
     limit: usize,
     holder: String,
     /// Rows that are deleted or have failed, and whose keys the broker still holds.
@@ -85,6 +86,7 @@ impl Mover {
             let (ids, keys): (Vec<_>, Vec<_>) =
                 rows.iter().map(|row| (row.id, row.ordering_key(&parts))).unzip();
             table.set_ordering_keys(&ids, &keys).await?;
+            self.grow();
             return Ok(true);
         }
         rows.retain(|row| !row.lacks_group);
@@ -94,12 +96,20 @@ impl Mover {
             Err(error) => Err(error),
         };
         match (result, &rows[..]) {
-            (Ok(()), _) => self.limit = (self.limit * 2).min(ROWS_MAX),
+            (Ok(()), _) => self.grow(),
             (Err(Error::Row(error)), [row]) => self.fail(table, row, &error).await?,
             (Err(Error::Row(_)), _) => self.limit = rows.len() / 2,
+            (Err(Error::Broker(error)), _) if error.refusal().is_some() => {
+                self.limit = rows.len().div_ceil(2);
+                return Err(Error::Broker(error));
+            }
             (Err(error), _) => return Err(error),
         }
         Ok(true)
+    }
+
+    fn grow(&mut self) {
+        self.limit = (self.limit * 2).min(ROWS_MAX);
     }
 
     async fn publish(
