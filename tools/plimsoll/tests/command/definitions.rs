@@ -228,3 +228,18 @@ fn all_that_is_set_can_be_removed_but_not_by_a_missing_section() {
     assert_eq!(broker.export(), json!({ "limits": {}, "queues": { "a": {} }, "rates": {} }));
     assert_eq!(broker.apply(&none, "--prune").exits(0).text(), "nothing differs\n");
 }
+
+#[test]
+fn the_key_that_a_client_has_added_for_unique_jobs_stays() {
+    let broker = Broker::new();
+    let apply = |queues: Value| broker.apply(json!({ "queues": queues }), "");
+    apply(json!({ "mail": {}, "keyed": { "unique_key": ["fairness_key"] } })).exits(0);
+    let added = json!({ "unique_key": [{ "header": "plimsoll-unique" }] });
+    ask(broker.running.url(), "PATCH", "/api/v1/queue/mail", &added.to_string()).has(200);
+    apply(json!({ "mail": { "max_attempts": 7 }, "exports": {} })).exits(0);
+    let mail = &broker.export()["queues"]["mail"];
+    assert_eq!((&mail["unique_key"], &mail["max_attempts"]), (&added["unique_key"], &json!(7)));
+    // A key of the operator's own, and a file that says "none", still differ.
+    apply(json!({ "keyed": {} })).exits(2);
+    apply(json!({ "mail": { "unique_key": [] } })).exits(2);
+}

@@ -4,7 +4,7 @@ use super::schedules::Schedules;
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
 use plimsoll_broker_core::access;
-use plimsoll_broker_core::api::{QueueSettings, Rates, Webhook};
+use plimsoll_broker_core::api::{KeyPart, QueueSettings, Rates, Webhook};
 use plimsoll_broker_core::json::{self, leaves};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::Routing;
@@ -344,9 +344,10 @@ impl File {
                 return wrong(&format!("{WEBHOOK}: {why}"));
             }
             let mut differs = differences(&before, settings);
-            // Clients turn it on, which must not break a file that was right before.
-            differs
-                .retain(|of| of.0 != "groups" || self.whole["queues"][name]["groups"].is_boolean());
+            // What clients have set must not break a file that was right before.
+            differs.retain(|(field, was, _)| {
+                !is_set_by_clients(field, was) || !self.whole["queues"][name][field].is_null()
+            });
             let is_changed = |field: &str| differs.iter().any(|of| of.0 == field);
             // One that was deleted earlier keeps no queue from staying as it is.
             if let Some(letters) = settings[LETTERS].as_str()
@@ -406,6 +407,13 @@ impl File {
         steps.sort_by_key(|(depth, _)| *depth);
         Ok(steps.into_iter().map(|(_, step)| step).collect())
     }
+}
+
+/// Clients turn groups on, and add the key of unique jobs to a queue that has none.
+fn is_set_by_clients(field: &str, value: &Value) -> bool {
+    let is_added =
+        |key: Vec<KeyPart>| !key.is_empty() && QueueSettings::default().may_get_unique_key(&key);
+    field == "groups" || field == "unique_key" && Vec::deserialize(value).is_ok_and(is_added)
 }
 
 const LETTERS: &str = "dead_letter_queue";
