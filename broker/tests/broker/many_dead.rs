@@ -218,3 +218,32 @@ async fn a_max_dead_that_is_set_to_its_earlier_default_outlasts_restarts_and_a_c
         assert_eq!(scene.broker.show(&scene.queue).await.unwrap().settings.max_dead, 10_000);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_takes_the_traces_of_those_in_pages_and_not_that_of_a_retry_between_them() {
+    let mut scene = Scene::with(json!({}), |_| ()).await;
+    scene.publish_all(numbered().collect()).await;
+    let (served, _) = serve(&scene.broker);
+    let dies = json!({ "trace": "here" });
+    served.work("jobs", "reject", dies.clone()).await.is(200, "");
+    served
+        .work("jobs", "nack", json!({ "trace": "here", "delay_ms": 3_600_000 }))
+        .await
+        .is(200, "");
+    served.work("jobs", "reject", dies).await.is(200, "");
+    served.leave_broker();
+    reject_all(&scene).await;
+    until_paged(&scene).await;
+    scene.broker.purge_dead(&scene.queue).await.unwrap();
+    for _ in 0..2 {
+        let (served, _) = serve(&scene.broker);
+        for (id, trace) in [(1, Value::Null), (2, json!("here")), (3, Value::Null)] {
+            assert_eq!(
+                served.get(&format!("/queue/jobs/messages/{id}/trace")).await["trace"],
+                trace
+            );
+        }
+        served.leave_broker();
+        scene.crash().await;
+    }
+}

@@ -2,7 +2,7 @@
 //!
 //! Points go by the wall clock, so that those of several nodes can be added up.
 
-use crate::api::{FailingWorker, JobFigures, JobHistory, Slowdown, Span};
+use crate::api::{FailingWorker, JobFigures, JobHistory, QueueId, Seq, Slowdown, Span};
 use crate::name::ConsumerName;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -227,6 +227,19 @@ impl Record {
             self.failing.remove(0);
         }
         self.failing.push(known);
+    }
+
+    /// The failure that was counted last is one of this message.
+    pub(crate) fn note_failed(&mut self, message: (QueueId, Seq)) {
+        if let Some(last) = self.failing.last_mut() {
+            last.message = Some(message);
+        }
+    }
+
+    pub(super) fn forget_errors(&mut self, is_gone: &dyn Fn(QueueId, Seq) -> bool) {
+        for known in &mut self.failing {
+            known.error.take_if(|_| known.message.is_some_and(|(queue, seq)| is_gone(queue, seq)));
+        }
     }
 
     /// Its figures from the Unix second `from` on. Without `with_points` they have one point, which is the sum.

@@ -1,7 +1,7 @@
 //! The job names of which a node keeps figures. Each tenant has a bounded number of names, and its other names share one record.
 
 use super::job::{JobKey, Record, Report};
-use crate::api::{ByQueue, QueueId};
+use crate::api::{ByQueue, QueueId, Seq};
 use crate::name::QueueName;
 use crate::share::{Charge, MemoryAccount, Sharer, Tenancy, Use};
 use parking_lot::Mutex;
@@ -111,6 +111,11 @@ impl JobNames {
         if self.queues.remove(&queue).is_some() {
             self.count();
         }
+    }
+
+    pub(crate) fn forget_errors(&self, is_gone: &dyn Fn(QueueId, Seq) -> bool) {
+        let named = self.queues.values().flat_map(|queue| queue.jobs.values().map(|(job, _)| job));
+        named.chain(self.others.values()).for_each(|job| job.record.lock().forget_errors(is_gone));
     }
 
     /// Forgets the names that have been idle for too long. A job that runs keeps its name.

@@ -11,6 +11,8 @@ pub enum Feature {
     Balances,
     /// Of an AMQP queue in the memory of another node, in one step.
     DeletingIfEmpty,
+    /// The result and the stack trace of a finished message.
+    DeletingFinished,
     /// A queue may begin with another id than 1.
     FirstIds,
     /// Priorities above 10.
@@ -28,6 +30,7 @@ impl Feature {
             Self::Queues => 3,
             Self::Balances
             | Self::DeletingIfEmpty
+            | Self::DeletingFinished
             | Self::FirstIds
             | Self::HighPriorities
             | Self::Compression

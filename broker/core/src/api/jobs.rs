@@ -112,6 +112,9 @@ pub struct FailingWorker {
     pub finished: u64,
     /// The first 200 bytes of its last error.
     pub error: Option<String>,
+    /// The message that had this error.
+    #[serde(skip)]
+    pub(crate) message: Option<(super::QueueId, super::Seq)>,
 }
 
 /// One job name over time, as columns of equal length.

@@ -4,6 +4,7 @@ use super::{Broker, detached, in_time, owners};
 use crate::api::{Cancelled, Fault, FoundState, MessageView, RunNow, Seq, StoredMessage, bounds};
 use crate::audit::Action;
 use crate::name::QueueName;
+use crate::outcome::{Missing, unread};
 use crate::owner::{Command, Deed};
 
 #[doc(hidden)]
@@ -100,6 +101,29 @@ impl Broker {
         };
         let answer = in_time(self.inner.options.answer_max, detached(work)).await;
         self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await
+    }
+
+    /// Deletes the outcome, the result and the stack trace of a finished message. `viewer` is the tenant that the asker is confined to.
+    pub(crate) async fn delete_finished(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+        viewer: Option<&str>,
+    ) -> Result<(), Fault> {
+        // It may have finished a moment ago.
+        self.look(name, Command::when_durable).await?;
+        let excerpt = match self.outcomes().kept(self.inner.registry.find(name)?.id, seq) {
+            Ok((entry, _)) => entry.excerpt,
+            Err(Missing::NotKept) => None,
+            Err(Missing::Unread) => return Err(unread()),
+        };
+        let tenant = excerpt.as_ref().and_then(|excerpt| excerpt.tenant.as_deref());
+        let delete = move |queue, answer| Command::delete_finished(queue, seq, answer);
+        let deleted = match self.tenancy().shows(viewer, name.as_str(), tenant) {
+            true => self.ask_audited(name, Action::Cancel, delete).await,
+            false => Err(Fault::NoMessage { queue: name.clone(), seq }),
+        };
+        self.or_missing(name, deleted).await
     }
 
     /// Makes a delayed or retrying message ready, and leaves any other as it is. Goes on when the caller leaves.

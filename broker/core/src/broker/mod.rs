@@ -30,6 +30,7 @@ mod settings;
 mod settle;
 mod sizes;
 mod start;
+mod startable;
 mod stats;
 mod survey;
 mod throttles;

@@ -2,6 +2,7 @@
 
 pub(crate) mod codec;
 mod entry;
+mod erasure;
 mod throttle;
 pub(crate) mod wire;
 mod young;
@@ -13,6 +14,7 @@ pub use crate::api::DeadReason;
 pub use codec::{decode, encode};
 pub use entry::Entry;
 pub(crate) use entry::PART_MAX;
+pub(crate) use erasure::Erasure;
 pub(crate) use throttle::NO_QUEUE;
 pub use throttle::{BucketId, Draws, Hold, ThrottleEvent, ThrottleSet};
 pub use wire::BadEvent;

@@ -43,6 +43,11 @@ impl Excerpt {
         Self { correlation_id, headers, payload, tenant: message.owner().map(Into::into) }
     }
 
+    /// For a deleted message. Its outcome must still be hidden from other tenants.
+    pub(crate) fn only_tenant(&self) -> Self {
+        Self { tenant: self.tenant.clone(), ..Self::default() }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         let headers: usize = self.headers.iter().map(|of| of.0.len() + of.1.len() + PAIR).sum();
         self.correlation_id.as_ref().map_or(0, String::len) + headers + self.payload.len()

@@ -9,6 +9,7 @@ use crate::feed::Kind;
 use crate::message::{Excerpt, Life};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 /// About what an entry takes beside its texts, in memory and in the log.
@@ -64,6 +65,10 @@ pub(super) struct Kept {
     pub(super) max: usize,
     /// Entries that left before their time.
     pub(super) evicted: u64,
+    /// The highest id among them, for each queue. The log may still have their records.
+    evicted_to: BTreeMap<QueueId, Seq>,
+    /// Where the log began and ended when its writer last looked.
+    pub(super) offsets: Range<Offset>,
 }
 
 impl Kept {
@@ -136,7 +141,11 @@ impl Kept {
     }
 
     pub(super) fn evict(&mut self, now: &Stamp) {
-        self.evicted += u64::from(self.first_lives(now));
+        let first = self.iter().next().filter(|_| self.first_lives(now)).map(Entry::key);
+        if let Some((queue, seq)) = first {
+            self.evicted += 1;
+            self.evicted_to.entry(queue).and_modify(|to| *to = seq.max(*to)).or_insert(seq);
+        }
         self.pop();
     }
 
@@ -190,8 +199,22 @@ impl Kept {
     }
 
     pub(super) fn forget(&mut self, queue: QueueId) {
-        let all = (queue, Seq(0))..=(queue, Seq(u64::MAX));
-        self.numbers.extract_if(all, |_, _| true).for_each(drop);
+        self.forget_some(queue, &(Seq(0)..=Seq(u64::MAX)));
+        self.evicted_to.remove(&queue);
+    }
+
+    /// Says whether the log has records of these messages, or may get some.
+    pub(super) fn forget_some(&mut self, queue: QueueId, ids: &RangeInclusive<Seq>) -> bool {
+        let keys = (queue, *ids.start())..=(queue, *ids.end());
+        self.numbers.extract_if(keys, |_, _| true).count() > 0
+            || self.evicted_to.get(&queue) >= Some(ids.start())
+    }
+
+    /// No entry that has come so far is written at this offset or behind it.
+    pub(super) fn end_when_written(&self) -> Offset {
+        self.offsets
+            .end
+            .plus((self.first + self.entries.len() as u64).saturating_sub(self.unwritten))
     }
 
     pub(super) fn get(&self, queue: QueueId, seq: Seq, now: &Stamp) -> Option<&Entry> {
@@ -207,7 +230,7 @@ impl Kept {
     pub(super) fn of_queue(
         &self,
         queue: QueueId,
-        ids: std::ops::RangeInclusive<Seq>,
+        ids: RangeInclusive<Seq>,
         now: &Stamp,
     ) -> impl DoubleEndedIterator<Item = &Entry> {
         let all = self.numbers.range((queue, *ids.start())..=(queue, *ids.end()));
@@ -233,6 +256,7 @@ impl Kept {
             self.entries[at].1 = Some(offset.plus(number - from));
         }
         self.unwritten = from + count;
+        self.offsets.end = offset.plus(count);
     }
 
     /// The first record that is still needed, if any is.

@@ -2,6 +2,7 @@
 //!
 //! Stack traces are kept in the same way, by a second [`Outcomes`] with logs and a budget of its own.
 
+mod erase;
 mod kept;
 mod notice;
 mod record;
@@ -49,12 +50,21 @@ pub(crate) struct Subject {
     shard_log: fn(u8) -> String,
     /// How often the writer looks for entries whose time is over.
     rest: Duration,
+    is_of_traces: bool,
 }
 
-pub(crate) const RESULTS: Subject =
-    Subject { log: logs::RESULTS, shard_log: logs::results, rest: Duration::ZERO };
-pub(crate) const TRACES: Subject =
-    Subject { log: logs::TRACES, shard_log: logs::failures, rest: Duration::from_secs(60) };
+pub(crate) const RESULTS: Subject = Subject {
+    log: logs::RESULTS,
+    shard_log: logs::results,
+    rest: Duration::ZERO,
+    is_of_traces: false,
+};
+pub(crate) const TRACES: Subject = Subject {
+    log: logs::TRACES,
+    shard_log: logs::failures,
+    rest: Duration::from_secs(60),
+    is_of_traces: true,
+};
 
 /// A message, and a number that tells its waiters apart.
 type WaiterKey = (QueueId, Seq, u64);
@@ -71,7 +81,7 @@ pub(crate) enum Missing {
 struct Finished {
     name: QueueName,
     outcome: Outcome,
-    /// It was a death, and the message was redriven since.
+    /// It was a death, and the message was redriven since. Or the outcome was deleted.
     is_undone: bool,
 }
 
@@ -197,6 +207,8 @@ impl Outcomes {
             tracing::error!(%why, log = subject.log, "the log of results cannot be read; some results are missing");
             None
         });
+        state.kept.offsets =
+            log.as_ref().map_or_else(Default::default, |log| log.head()..log.tail());
         state.make_room(&time.stamp());
         // They were counted when they left.
         state.kept.evicted = 0;

@@ -8,7 +8,7 @@ use super::write::{BATCH, frees_a_file};
 use super::{Entry, Notice, Outcomes, Subject, record};
 use crate::api::QueueId;
 use crate::boot::Time;
-use crate::event::Place;
+use crate::event::{Erasure, Place};
 use crate::logs::{self, Log, SHARDS, Store};
 use crate::share::Disks;
 use crate::tree::CollectTree;
@@ -160,6 +160,7 @@ impl Replicated {
     pub(crate) fn advance(
         &mut self,
         is_finished: impl Fn(QueueId, Option<Place>) -> bool,
+        erasures: &mut [Erasure],
     ) -> Option<Job> {
         if let Some(reading) = &mut self.reading {
             let read = match reading.try_recv() {
@@ -167,7 +168,7 @@ impl Replicated {
                 read => read.unwrap_or_else(|why| (Vec::new(), Err(why.to_string()))),
             };
             self.reading = None;
-            self.take(read, is_finished);
+            self.take(read, is_finished, erasures);
         }
         let elapsed = self.outcomes.time.elapsed();
         if elapsed < self.due || !self.is_on() {
@@ -192,6 +193,8 @@ impl Replicated {
         self.with_kept(|kept| kept.expire(&now));
         self.is_refused = self.write().is_none();
         let log = self.log.as_ref()?.0.clone();
+        let offsets = log.head()..log.tail();
+        self.with_kept(|kept| kept.offsets = offsets);
         let floor = self.with_kept(|kept| kept.floor()).unwrap_or_else(|| log.durable());
         let frees = floor > log.head() && frees_a_file(&log.segments(), floor, log.durable());
         frees.then(|| -> Job { Box::new(move || drop(log.truncate_before(floor))) })
@@ -201,6 +204,7 @@ impl Replicated {
         &mut self,
         (entries, result): Read,
         is_finished: impl Fn(QueueId, Option<Place>) -> bool,
+        erasures: &mut [Erasure],
     ) {
         self.tries = if result.is_ok() { 0 } else { self.tries - 1 };
         if self.tries > 0 {
@@ -213,15 +217,18 @@ impl Replicated {
             );
         }
         let entries = entries.into_iter().filter(|(of, _)| is_finished(of.outcome.queue, of.place));
+        let offsets = self.log.as_ref().map(|(log, _)| log.head()..log.tail());
         let (now, mut state) = (self.outcomes.time.stamp(), self.outcomes.hold());
         let kept = state.shards.entry(self.shard).or_default();
         kept.prepend(entries);
+        kept.offsets = offsets.unwrap_or_default();
         let evicted = kept.evicted;
         state.shares.valid_bytes = 0;
         state.make_room(&now);
         // A log still has entries that were counted when they left.
         state.shards.entry(self.shard).or_default().evicted = evicted;
         state.unread.remove(&self.shard);
+        state.erase_again(self.outcomes.subject, erasures);
     }
 }
 
@@ -286,10 +293,10 @@ mod tests {
         record::encode(&entries, |records| log.publish(WriteClass::Acknowledge, records)).unwrap();
         let missing = || [1, 2].map(|seq| outcomes.kept(QueueId(1), Seq(seq)).err());
         let mut results = Replicated::begin(&outcomes, 1, &store, true);
-        let read = results.advance(|_, _| true).unwrap();
+        let read = results.advance(|_, _| true, &mut []).unwrap();
         assert_eq!(missing(), [Some(Missing::Unread); 2]);
         read();
-        results.advance(|_, at| at == place(1));
+        results.advance(|_, at| at == place(1), &mut []);
         assert_eq!(missing(), [None, Some(Missing::NotKept)]);
         drop(results);
         assert_eq!((missing(), outcomes.usage().0), ([Some(Missing::Unread); 2], 0));

@@ -137,6 +137,7 @@ impl Writer {
             log.truncate_before(floor)?;
             self.freed = floor;
         }
+        self.outcomes.hold().kept.offsets = log.head()..log.tail();
         Ok(())
     }
 }

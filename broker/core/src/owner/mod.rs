@@ -101,6 +101,7 @@ impl Owner {
         let least_bytes = contents.least_bytes;
         let mut shard = Shard::new(shared, layout, store, contents, stats);
         shard.measured(least_bytes);
+        shard.erase_again();
         let mut owner = Self {
             loader,
             deliveries: Deliveries::new(shard.queues.keys().copied(), inbox.hand.clone()),

@@ -58,6 +58,9 @@ impl Owner {
         }
         let is_own = |queue| logs::shard(queue, logs::SHARDS) == shard.layout.shard;
         shard.shared.grantor.ledger().forget(&shard.state.history, is_own);
+        // This node will not hear of deletions.
+        let own = shard.layout.shard;
+        shard.forget_errors(|queue, _| logs::shard(queue, logs::SHARDS) == own);
         observer.withdraw(shard);
         Some(self.inbox)
     }

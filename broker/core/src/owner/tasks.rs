@@ -1,10 +1,11 @@
 //! The operations that are [tasks](Task). Each says here which queue it works on, what it may take of the reserve, and what it does.
 
 use super::command::{
-    Batch, Command, Credit, Cut, Expected, Leased, Pin, Records, ReplyTo, Report, Saved, Task,
+    Batch, Command, Credit, Cut, Expected, Leased, Pin, Records, ReplyTo, Report, Saved, Startable,
+    Task,
 };
 use super::deliver::{self, FollowUp};
-use super::shard::Damaged;
+use super::shard::{Damaged, Runtime};
 use super::{Owner, backup, observe, publish, reclaim};
 use crate::api::{
     ActiveThrottle, Balance, Consumer, Declaration, Explained, HeldRows, Hold, HoldKeys, Ignored,
@@ -182,6 +183,12 @@ impl Command {
         })
     }
 
+    pub(crate) fn delete_finished(queue: QueueId, seq: Seq, answer: ReplyTo<()>) -> Self {
+        task_of_class(Class::Bookkeeping, Some(queue), answer, move |owner, answer| {
+            owner.shard.delete_finished(queue, seq, answer);
+        })
+    }
+
     /// Answered when all that was done before is durable.
     pub(crate) fn when_durable(queue: QueueId, answer: ReplyTo<()>) -> Self {
         task(Some(queue), answer, |owner, answer| owner.shard.answer_when_durable(answer, Ok(())))
@@ -240,6 +247,17 @@ impl Command {
     pub(crate) fn workers(queues: Arc<[QueueId]>, answer: ReplyTo<Vec<Worker>>) -> Self {
         task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
             drop(answer.send(Ok(deliveries.workers(shard, &queues))));
+        })
+    }
+
+    /// Of those of these queues that the shard serves.
+    pub(crate) fn startable(queues: Arc<[QueueId]>, answer: ReplyTo<Vec<Startable>>) -> Self {
+        task(None, answer, move |Owner { shard, deliveries, .. }, answer| {
+            let is_served = |runtime: &Runtime| runtime.newer.is_none() && !runtime.is_restoring();
+            let mut own = queues.to_vec();
+            own.retain(|queue| shard.queues.get(queue).is_some_and(is_served));
+            let counts = own.into_iter().map(|queue| deliveries.startable(shard, queue));
+            drop(answer.send(Ok(counts.collect())));
         })
     }
 

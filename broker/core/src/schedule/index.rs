@@ -376,6 +376,11 @@ impl Index {
         Some(if last == NEVER { first.min(now + HANDOFF_US) } else { first })
     }
 
+    /// The first message of each class, and how many the class has.
+    pub(super) fn classes(&self) -> impl Iterator<Item = (Candidate, u64)> {
+        self.classes.iter().map(|(_, class)| (class.first(), class.offsets.len()))
+    }
+
     /// How many classes it has.
     pub(super) const fn len(&self) -> usize {
         self.classes.len()

@@ -11,6 +11,7 @@ mod lines;
 mod position;
 mod runs;
 mod slots;
+mod startable;
 mod sweep;
 mod table;
 #[cfg(test)]

@@ -35,6 +35,11 @@ impl Slots {
         Some(key)
     }
 
+    /// How many more messages with this key may go.
+    pub(super) fn room(&self, key: u64, max: u32) -> u64 {
+        max.saturating_sub(self.counts.get(&key).copied().unwrap_or(0)).into()
+    }
+
     pub(super) fn obstacle(&self, key: u64, max: u32) -> Option<Obstacle> {
         self.counts.get(&key).filter(|count| **count >= max)?;
         Some(Obstacle { line: key, throttle: 0, until: None, is_asked: false })

@@ -161,6 +161,8 @@ calls! {
     Outcome, Wait, Queue: pub fn outcome(seq: Seq, wait: Duration) -> Standing;
     /// Deletes one message that is not in flight.
     Manage, Write, Queue: pub fn cancel(seq: Seq) -> Cancelled;
+    /// Deletes the outcome, the result and the stack trace of a finished message.
+    Manage, Write, Queue: pub fn delete_finished(seq: Seq) -> ();
     /// A part of [`Caller::cancel_running`].
     Manage, Write, Queue: pub(super) fn cancel_or_mark(seq: Seq) -> Cancelled;
     /// What is known of a message in flight beside its lease.

@@ -113,6 +113,10 @@ impl Local<'_> {
         Ok(self.broker.cancel(self.name, seq).await?)
     }
 
+    pub(super) async fn delete_finished(&self, seq: Seq) -> Result<(), Error> {
+        Ok(self.broker.delete_finished(self.name, seq, self.grant.confined_to()).await?)
+    }
+
     pub(super) async fn redrive(
         &self,
         which: Redrive,

@@ -36,7 +36,7 @@ impl Cause {
         }
     }
 
-    pub(super) fn of_removal(reason: DeadReason) -> Self {
+    pub(crate) fn of_removal(reason: DeadReason) -> Self {
         let mut causes = [Self::Purged, Self::Moved, Self::Expired].into_iter();
         causes.find(|cause| cause.as_reason() == reason).unwrap_or(Self::Dropped)
     }

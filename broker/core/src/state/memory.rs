@@ -87,7 +87,9 @@ impl Shard {
 
     /// What [`Queue::memory`] leaves out.
     pub(crate) fn own_memory(&self) -> u64 {
-        (QUEUE + LOG) * self.queues.len() as u64 + BUCKET * self.history.len() as u64
+        (QUEUE + LOG) * self.queues.len() as u64
+            + BUCKET * self.history.len() as u64
+            + size_of_val(&*self.erasures) as u64
     }
 
     pub(crate) fn schedule_memory(&self, queue: QueueId) -> u64 {

@@ -10,6 +10,7 @@
 mod apply;
 pub(crate) mod balance;
 mod buried;
+mod deleted;
 mod errors;
 mod expiry;
 pub(crate) mod groups;
@@ -45,6 +46,7 @@ mod withdraw;
 mod tests;
 
 use crate::event::Stamp;
+pub(crate) use deleted::Ids;
 pub(crate) use errors::ERRORS_MAX;
 pub use expiry::{NEVER, UNKNOWN};
 pub use lease::Expired;

@@ -4,7 +4,7 @@ use super::balance::{self, Reconciled};
 use super::{Frame, Shard, groups, held_keys, pages};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::wire::Reader;
-use crate::event::{BadEvent, Entry, Event};
+use crate::event::{BadEvent, Entry, Erasure, Event};
 use crate::timetable::Change;
 use std::collections::BTreeMap;
 
@@ -42,6 +42,7 @@ enum Step {
     Pages(QueueId, pages::Change),
     Reconciled(QueueId, Reconciled),
     HeldKeys(QueueId, held_keys::Change),
+    Erased(Vec<Erasure>),
 }
 
 impl Step {
@@ -55,6 +56,7 @@ impl Step {
                     queue.change_held_keys(change);
                 }
             }
+            Self::Erased(erasures) => shard.add_erasures(erasures),
             Self::Reconciled(queue, event) => {
                 if let Some(mut queue) = shard.queue_mut(*queue) {
                     queue.reconcile(event);
@@ -114,6 +116,11 @@ impl Replay {
                 if let Ok(change) = held_keys::Change::decode(Reader::new(rest)) =>
             {
                 self.step(Step::HeldKeys(queue, change));
+            }
+            Entry::Newer { kind: Erasure::KIND, queue, ref rest }
+                if let Ok(erasures) = Erasure::decode(queue, rest) =>
+            {
+                self.step(Step::Erased(erasures));
             }
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);

@@ -5,7 +5,7 @@ use super::buried::Buried;
 use super::errors::Errors;
 use super::queue::Queue;
 use crate::api::{ByQueue, Counts, QueueId, QueueSettings, Seq};
-use crate::event::Event;
+use crate::event::{Erasure, Event};
 use crate::throttle::History;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
@@ -38,7 +38,9 @@ pub struct Shard {
     pub(crate) schedule_bytes: usize,
     /// The most bytes of error texts in a snapshot, for dead messages and again for the others. A snapshot repeats a text for each message.
     pub(crate) texts_max: Option<u64>,
-    /// Its snapshots have the balances of its queues. A version before 0.5.0 refuses those queues.
+    /// In the order in which they came.
+    pub(crate) erasures: Vec<Erasure>,
+    /// Its snapshots have the balances of its queues, and its erasures. A version before 0.5.0 refuses those queues.
     pub(crate) stores_balances: bool,
 }
 
@@ -144,7 +146,14 @@ impl Shard {
         self.sums.change(id, Share::of(&queue), Share::default());
         self.finished.retain(|(other, _)| *other != id);
         self.buried.remove_queue(id);
+        self.erasures.retain(|erasure| erasure.queue != id);
         Some(queue.counts())
+    }
+
+    /// For erasures from the event log, which only a version that stores balances writes.
+    pub(super) fn add_erasures(&mut self, erasures: &[Erasure]) {
+        self.erasures.extend_from_slice(erasures);
+        self.stores_balances = true;
     }
 
     /// A later version has written something of this queue that is not known here.

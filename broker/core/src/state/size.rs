@@ -13,6 +13,8 @@ const DELAY: u64 = 18;
 const BALANCE: u64 = 24;
 /// The summary of a page of dead messages.
 const PAGE: u64 = 56;
+/// An erasure, with its share of an item.
+const ERASURE: u64 = 14;
 /// A throttle's bucket, or a hold on one.
 const BUCKET: u64 = 44;
 /// About what a record adds to the bytes of its message.
@@ -102,6 +104,7 @@ impl Shard {
         let bucket = if self.history.is_merged { 0 } else { BUCKET };
         let own = self.schedule_bytes as u64
             + bucket * self.history.len() as u64
+            + ERASURE * self.erasures.len() as u64
             + MORE * self.buried.len() as u64;
         self.queues
             .values()

@@ -10,7 +10,7 @@ use crate::api::{QueueId, QueueSettings, Seq};
 use crate::bounds;
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
-use crate::event::{BadEvent, ERROR_MAX, NO_QUEUE, PART_MAX, Place, Stamp, ThrottleEvent};
+use crate::event::{BadEvent, ERROR_MAX, Erasure, NO_QUEUE, PART_MAX, Place, Stamp, ThrottleEvent};
 use crate::timetable::{self, Change};
 use plimsoll::Offset;
 
@@ -218,6 +218,9 @@ impl Shard {
             to.end_item();
             before = seq.0;
         }
+        for (id, body) in Erasure::encode(&self.erasures).filter(|_| self.stores_balances) {
+            to.put_more(Erasure::KIND, id, body);
+        }
         self.history.snapshot().for_each(|event| to.put_throttle(NO_QUEUE, &event));
         (to.bytes <= max).then_some(to)
     }
@@ -399,6 +402,10 @@ impl<'a> Load<'a> {
                     }
                     if let Some(change) = groups::Change::decode(kind, bytes) {
                         self.queue(&from)?.change_groups(&change);
+                        continue;
+                    }
+                    if kind == Erasure::KIND {
+                        shard.add_erasures(&Erasure::decode(id, bytes)?);
                         continue;
                     }
                     let mut body = Reader::new(bytes);

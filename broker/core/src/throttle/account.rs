@@ -171,6 +171,13 @@ impl Account {
         each.fold(0, u64::max)
     }
 
+    /// How many tokens a bucket has by the limits and the counts of this node.
+    pub(super) fn room(&self, hash: u64, now: u64) -> u64 {
+        let counted = |limit| self.bucket(hash).map_or(0, |bucket| bucket.counted(limit, now));
+        let each = self.limits.iter().map(|limit| limit.count.saturating_sub(counted(*limit)));
+        each.min().map_or(u64::MAX, u64::from)
+    }
+
     /// When a queue should ask again; none if it can have a token now. A queue that `wants` tokens claims the next ones.
     pub(super) fn refuses(
         &mut self,

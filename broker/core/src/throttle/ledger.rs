@@ -350,6 +350,12 @@ impl Ledger {
         ids.filter_map(active).collect()
     }
 
+    /// How many tokens a bucket has that is not known to be closed. Only the lender knows that of a shared one, so it is at least 1.
+    pub(crate) fn room(&self, bucket: BucketId, now: u64) -> u64 {
+        let account = self.accounts.get(&bucket.throttle);
+        account.map_or(u64::MAX, |account| account.room(bucket.hash, now).max(1))
+    }
+
     /// The first of these buckets that has no token for the queue.
     pub(super) fn refusal(
         &mut self,

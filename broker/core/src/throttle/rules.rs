@@ -250,6 +250,11 @@ impl Rules {
         unkeyed.map(|(id, _)| BucketId { throttle: *id, hash: *id })
     }
 
+    /// One message may have to wait while another can go.
+    pub(crate) fn tells_messages_apart(&self) -> bool {
+        self.is_ordered() || self.per_key > 0 || self.common().count() < self.throttles.len()
+    }
+
     /// The throttles of which every message draws from some bucket.
     pub(super) fn unavoidable(&self) -> impl Iterator<Item = u64> {
         let all = self.throttles.iter().filter(|(id, of)| {

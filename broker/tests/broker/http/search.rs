@@ -194,7 +194,7 @@ async fn a_message_is_found_across_files_also_after_its_own_was_freed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outcome_is_found_by_its_message_however_that_finished() {
+async fn an_outcome_is_found_by_its_message_unless_that_was_deleted() {
     let served = Served::new().await;
     served.declare_with("jobs", json!({ "result_retention_ms": HOUR })).await;
     publish(&served, ["acked", "dead", "cancelled"].map(|how| json!({ "payload": how }))).await;
@@ -207,7 +207,10 @@ async fn an_outcome_is_found_by_its_message_however_that_finished() {
     served.ask_as("", "DELETE /queue/jobs/messages/3", "").await.is(200, "");
     publish(&served, [json!({ "payload": "expired", "ttl_ms": 1 })]).await;
     until("it has expired", async || search(&served, "state=finished").await.len() == 4).await;
-    for how in ["acked", "dead", "cancelled", "expired"] {
+    for how in ["dead", "cancelled"] {
+        assert!(search(&served, &format!("text={how}")).await.is_empty(), "{how}");
+    }
+    for how in ["acked", "expired"] {
         let found = search(&served, &format!("text={how}")).await;
         assert_eq!((found.len(), &found[0]["how"]), (1, &json!(how)));
     }

@@ -251,9 +251,7 @@ impl Queue {
     /// # Errors
     /// `MESSAGE_IN_FLIGHT` if a consumer has it, and those of [`message`](Self::message).
     pub async fn cancel(&self, id: u64) -> Result<String, Error> {
-        let below = format!("/messages/{id}");
-        let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;
-        Ok(cancelled.was)
+        self.cancel_with(id, "").await
     }
 
     /// As [`cancel`](Self::cancel), also if a consumer has the message. Then it returns `in_flight`, and the message is never delivered
@@ -262,7 +260,20 @@ impl Queue {
     /// # Errors
     /// Those of [`message`](Self::message).
     pub async fn cancel_running(&self, id: u64) -> Result<String, Error> {
-        let below = format!("/messages/{id}?running=true");
+        self.cancel_with(id, "?running=true").await
+    }
+
+    /// As [`cancel_running`](Self::cancel_running), also if the message has finished. Then it deletes its outcome, its result and its
+    /// stack trace, and returns `finished`.
+    ///
+    /// # Errors
+    /// Those of [`message`](Self::message).
+    pub async fn delete_message(&self, id: u64) -> Result<String, Error> {
+        self.cancel_with(id, "?running=true&finished=true").await
+    }
+
+    async fn cancel_with(&self, id: u64, query: &str) -> Result<String, Error> {
+        let below = format!("/messages/{id}{query}");
         let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;
         Ok(cancelled.was)
     }

@@ -1,5 +1,6 @@
 //! Brokers as a cluster, as their users see it. The cluster lab has partitions, full and hung disks, and load.
 
+mod deleted;
 mod faults;
 mod follow_ups;
 mod forwarding;

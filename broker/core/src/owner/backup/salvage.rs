@@ -78,7 +78,16 @@ pub(crate) fn salvage(
 ) -> Vec<(QueueId, Saved)> {
     let (contents, store) = loaded.into_contents();
     let cut = |(id, runtime): (&QueueId, &Runtime)| {
-        let results = results.iter().filter(|of| of.outcome.queue == *id).cloned().collect();
+        let erased = [false, true].map(|is_of_traces| {
+            let all = contents.state.erasures.iter();
+            let own = all.filter(|one| (one.queue, one.is_of_traces) == (*id, is_of_traces));
+            crate::state::Ids::new(own.map(|one| one.ids.clone()).collect())
+        });
+        let results = results.iter().filter(|entry| {
+            entry.outcome.queue == *id
+                && !erased[usize::from(entry.is_trace())].contains(entry.outcome.seq)
+        });
+        let results = results.cloned().collect();
         let cut = begin_cut((&contents.state, contents.state.queue(*id)?), runtime, results, now);
         let known = cut.unfinished.known.values().map(|of| Seq(of.seq.0 + 1));
         let stored = runtime.open_logs().into_iter().filter_map(|(_, log)| next_seq(&log));

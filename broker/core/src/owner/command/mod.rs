@@ -21,7 +21,7 @@ pub(crate) use inbox::{Handle, Inbox};
 pub(super) use schedule::Replaced;
 pub(crate) use schedule::{ScheduleCommand, Shown};
 pub(crate) use search::{Position, Scanned, Window, Wish};
-pub(crate) use throttle::{Select, Waiting};
+pub(crate) use throttle::{Select, Startable, Waiting};
 pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 

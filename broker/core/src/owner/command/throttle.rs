@@ -1,5 +1,6 @@
-//! Which messages wait for throttles.
+//! Which messages wait for throttles, and how many need not.
 
+use crate::api::QueueId;
 use serde::{Deserialize, Serialize};
 
 /// Which buckets are asked for.
@@ -13,6 +14,15 @@ pub(crate) enum Select {
     Hashes(String, Vec<u64>),
     /// The bucket of a throttle with this key.
     Key(String, Vec<String>),
+}
+
+/// How many messages of a queue new workers would get now.
+#[derive(Debug)]
+pub(crate) struct Startable {
+    pub(crate) queue: QueueId,
+    pub(crate) count: u64,
+    /// Its keys are being read only for this count, which will be more exact in a moment.
+    pub(crate) is_reading: bool,
 }
 
 /// Messages that wait at a bucket.

@@ -10,8 +10,8 @@ use crate::owner::command::{Command, ReplyTo, stopping};
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::{self, Publishes};
 use crate::owner::shard::{Amount, Loaded, Mode, ReadDone, Shard, read_places, wanted};
-use crate::state::Dead;
 use crate::state::balance::Cause;
+use crate::state::{Dead, Queue};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -137,6 +137,9 @@ pub(crate) fn purge_dead(
     cause: Cause,
     answer: ReplyTo<Purged>,
 ) {
+    if let Some(paged) = shard.state.queue(queue).filter(|_| ids.is_none()).map(Queue::paged) {
+        shard.erase_failures(queue, &paged);
+    }
     let in_pages = shard.delete_pages(queue, cause, |_| ids.is_none());
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
         let _ = answer.send(Err(shard.no_queue(queue)));

@@ -14,10 +14,16 @@ pub(super) struct Cause {
     /// The end of the hold, on the clock of elapsed time.
     until: Duration,
     finished: Option<u64>,
+    /// The error may be that of a message which was deleted since.
+    deletions: Option<u64>,
 }
 
 fn finished(shard: &Shard<impl Sink>, queue: QueueId) -> Option<u64> {
     shard.queues.get(&queue).map(|of| of.totals.acked + of.totals.dead)
+}
+
+fn deletions(shard: &Shard<impl Sink>, queue: QueueId) -> Option<u64> {
+    shard.queues.get(&queue).map(|runtime| runtime.deletions)
 }
 
 impl Deliveries {
@@ -31,7 +37,8 @@ impl Deliveries {
         let Some(own) = self.queues.get_mut(&queue) else { return };
         let before = own.cause.as_ref().map_or(Duration::ZERO, |of| of.until);
         let until = before.max(shard.time.elapsed() + time);
-        own.cause = Some(Box::new(Cause { error, until, finished: finished(shard, queue) }));
+        let (finished, deletions) = (finished(shard, queue), deletions(shard, queue));
+        own.cause = Some(Box::new(Cause { error, until, finished, deletions }));
     }
 
     /// The reason lasts for the hold, and then while a consumer is at work and finishes nothing. What follows the colon is not for every token.
@@ -47,11 +54,12 @@ impl Deliveries {
         let probes = now < cause.until + PROBES_FOR
             && cause.finished == finished(shard, queue)
             && (counts.in_flight > 0 || (counts.ready > 0 && self.waiting_receivers(queue) > 0));
+        let is_shown = cause.deletions == deletions(shard, queue);
+        let error = if is_shown { format!(": {:?}", cause.error) } else { String::new() };
         (is_held || probes).then(|| Waits {
             reason: "target",
             detail: format!(
-                "a consumer cannot handle messages yet, so they wait and use no attempts: {:?}",
-                cause.error
+                "a consumer cannot handle messages yet, so they wait and use no attempts{error}"
             ),
             ends_in: is_held.then(|| cause.until.saturating_sub(now)),
         })

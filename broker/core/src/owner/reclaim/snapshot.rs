@@ -243,6 +243,7 @@ impl Reclaimer {
             shard.dedup.has_recent_keys(queue, boot_ms)
                 || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
         });
+        shard.drop_needless_erasures();
         let mut memory = shard.memory.account().charge(Use::Snapshots, 0);
         self.snapshot.waiting = match choose(shard, may_wait, &mut memory).await {
             Some((parts, detail)) => {

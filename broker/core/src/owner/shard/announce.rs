@@ -4,8 +4,10 @@ use super::{Mode, Shard, Sink};
 use crate::api::{DeadReason, QueueId, Seq};
 use crate::event::{DeliveryId, End, Event};
 use crate::feed::{Feed, Kind};
+use crate::message::Excerpt;
 use crate::name::QueueName;
 use crate::outcome::{Entry, Notice, Outcome, Replicated, Role};
+use crate::state::balance::Cause;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::VecDeque;
@@ -25,6 +27,14 @@ pub(super) struct Announcer {
     trace: Option<Arc<str>>,
     /// Why the broker itself ends messages.
     why: Option<&'static str>,
+}
+
+impl Announcer {
+    pub(super) fn forget_errors(&mut self, is_gone: impl Fn(QueueId, Seq) -> bool) {
+        for (_, Notice { outcome, .. }) in &mut self.pending {
+            outcome.error.take_if(|_| is_gone(outcome.queue, outcome.seq));
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -68,6 +78,10 @@ fn meaning(event: &Event) -> Option<(Kind, Option<DeadReason>, Option<&str>)> {
     })
 }
 
+fn is_purge(event: &Event) -> bool {
+    matches!(event, Event::Removed { reason, .. } if Cause::of_removal(*reason) == Cause::Purged)
+}
+
 pub(super) fn each_delivery(event: &Event, mut with: impl FnMut(&DeliveryId)) {
     match event {
         Event::Ended { items, .. }
@@ -107,7 +121,9 @@ impl<D: Sink> Shard<D> {
     /// Traces have a log of their own, which is refused with publishes. So they never take the space that events need.
     fn keep_trace(&mut self, event: &Event) {
         let (Some(trace), queue) = (&self.announcer.trace, event.queue()) else { return };
-        let (Some(state), Some((.., error))) = (self.state.queue(queue), meaning(event)) else {
+        let (Some(state), Some((Kind::Nacked | Kind::Dead, _, error))) =
+            (self.state.queue(queue), meaning(event))
+        else {
             return;
         };
         let (now, error, mut entries) = (self.time.stamp(), error.map(Arc::from), Vec::new());
@@ -131,6 +147,9 @@ impl<D: Sink> Shard<D> {
         if !self.excerpts.is_empty() {
             for (_, of) in self.announcer.pending.range_mut(before..).filter(|of| of.1.is_final()) {
                 of.excerpt = self.excerpts.remove(&(of.outcome.queue, of.outcome.seq));
+                if of.outcome.kind == Kind::Cancelled || is_purge(event) {
+                    of.excerpt = of.excerpt.as_deref().map(Excerpt::only_tenant).map(Arc::new);
+                }
             }
         }
         if let Some(results) = &mut self.results {
@@ -158,13 +177,15 @@ impl<D: Sink> Shard<D> {
         if self.results.is_none() || self.mode != Mode::Running {
             return;
         }
+        let mut erasures = std::mem::take(&mut self.state.erasures);
         let is_finished = |queue, place: Option<_>| {
             self.state
                 .queue(queue)
                 .is_some_and(|of| place.is_none_or(|place| of.is_finished(place)))
         };
-        let jobs =
-            [&mut self.results, &mut self.traces].map(|of| of.as_mut()?.advance(is_finished));
+        let jobs = [&mut self.results, &mut self.traces]
+            .map(|of| of.as_mut()?.advance(is_finished, &mut erasures));
+        self.state.erasures = erasures;
         for job in jobs.into_iter().flatten() {
             let work = self.block(job);
             self.spawn(async move { work.await.unwrap_or_default() });
@@ -228,7 +249,7 @@ impl<D: Sink> Shard<D> {
         each_delivery(event, |id| {
             let first = state.dead(id.seq.0.checked_sub(1).map(Seq)).next();
             let Some(dead) = first.filter(|dead| dead.seq == id.seq) else { return };
-            let text = self.state.error(&dead);
+            let text = self.state.error(&dead).filter(|_| !is_purge(event));
             if error.as_deref() != text {
                 error = text.map(Arc::from);
             }

@@ -33,6 +33,11 @@ impl<D: Sink> Shard<D> {
     pub(crate) fn event(&mut self, event: Event, then: Option<Then>) {
         self.recall_pages_of(&event);
         let now = self.time.stamp();
+        if matches!(event, Event::Withdrawn { .. } | Event::Removed { .. } | Event::Purged { .. })
+            && let Some(ids) = self.state.queue(event.queue()).map(|state| state.deleted_by(&event))
+        {
+            self.erase_failures(event.queue(), &ids);
+        }
         self.announce(&event, now.wall_ms);
         if !self.runs.is_empty() {
             self.runs.note(&event, now);

@@ -4,6 +4,7 @@
 
 mod amount;
 mod announce;
+mod erase;
 mod events;
 mod excerpts;
 mod holders;
@@ -246,6 +247,7 @@ impl<D: Sink> Shard<D> {
         self.runs = runs::Runs::new(&self.shared.registry.memory);
         self.pages = pages::OpenPages::default();
         self.forget_notices();
+        self.erase_again();
         self.unmoved = unmoved;
         (self.dedup, self.dedup_log, self.side_log) = (dedup, dedup_log, side_log);
         (self.mode, self.reload_after) = (Mode::Running, None);
@@ -277,6 +279,7 @@ impl<D: Sink> Shard<D> {
         self.unmoved.remove_queue(queue);
         self.shared.outcomes.forget(queue);
         self.shared.traces.forget(queue);
+        self.forget_errors(|other, _| other == queue);
         self.excerpts.retain(|(of, _), _| *of != queue);
         self.runs.remove_queue(queue);
         self.next_seq.remove(&queue);

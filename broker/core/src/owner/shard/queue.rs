@@ -223,6 +223,8 @@ pub(crate) struct Runtime {
     pub(crate) failed: Option<Failed>,
     /// What happened to its messages since the start of the broker.
     pub(crate) totals: QueueTotals,
+    /// How often messages were deleted that may have left error texts.
+    pub(crate) deletions: u64,
     /// Of which queues dead letters are about to arrive, and where the logs ended before: they are looked for behind that.
     pub(crate) expected: BTreeMap<QueueId, Ends>,
     /// What a backup has yet to read.
@@ -250,6 +252,7 @@ impl Runtime {
             unreadable: None,
             failed: None,
             totals: QueueTotals::default(),
+            deletions: 0,
             expected: BTreeMap::new(),
             pin: Weak::new(),
             closing: Weak::new(),

@@ -122,7 +122,11 @@ impl Runs {
     fn settle(&mut self, message: (QueueId, Seq), ending: Ending<'_>, now: Stamp) {
         if let Some(Run { job, worker, since_ms }) = self.all.remove(&message) {
             let run_ms = now.boot_ms.saturating_sub(since_ms);
-            job.record.lock().end(now.wall_ms, Some(run_ms), worker.as_ref(), ending);
+            let mut record = job.record.lock();
+            record.end(now.wall_ms, Some(run_ms), worker.as_ref(), ending);
+            if matches!(ending, Ending::Failed { .. }) {
+                record.note_failed(message);
+            }
         }
     }
 

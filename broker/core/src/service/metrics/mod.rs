@@ -79,13 +79,13 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
         std::sync::Arc::make_mut(&mut surveyed)
             .iter_mut()
             .for_each(super::Figures::conceal_stored_size);
-        queues::write(&mut text, broker, &surveyed, grant, prefix);
+        queues::write(&mut text, broker, &surveyed, grant, prefix).await;
         return text.0;
     }
     storage::write(&mut text, service);
     storage::write_usage(&mut text, broker).await;
     broker::write(&mut text, broker);
-    queues::write(&mut text, broker, &surveyed, grant, prefix);
+    queues::write(&mut text, broker, &surveyed, grant, prefix).await;
     activity::write(&mut text, broker, &surveyed);
     rates::write(&mut text, &broker.limiter().report());
     if let Some(cluster) = broker.cluster() {

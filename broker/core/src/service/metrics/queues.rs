@@ -34,7 +34,7 @@ fn beginning(broker: &Broker, prefix: &str) -> (Vec<QueueSummary>, u64) {
 }
 
 /// For a token with a prefix: only the queues that have both prefixes.
-pub(super) fn write(
+pub(super) async fn write(
     text: &mut Text,
     broker: &Broker,
     surveyed: &[Figures],
@@ -61,6 +61,16 @@ pub(super) fn write(
     if asked {
         counters(text, broker, &queues);
         figures(text, surveyed, &queues);
+        startable(text, broker, &queues).await;
+    }
+}
+
+async fn startable(text: &mut Text, broker: &Broker, queues: &[QueueSummary]) {
+    let name = "queue_messages_startable";
+    text.family(name, "gauge", "Ready messages that new workers would get now, by an estimate.");
+    let known = queues.iter().filter(|queue| queue.trouble.is_none());
+    for (queue, count) in broker.startable(&Vec::from_iter(known.map(|queue| &queue.name))).await {
+        text.sample(name, &[("queue", queue.as_str())], count);
     }
 }
 

@@ -1,9 +1,9 @@
 //! What a purge takes and leaves.
 
 use super::bench::{Bench, LOW, QUEUE, SIZE, high, id};
-use crate::api::{Counts, Verb};
-use crate::event::Event;
-use crate::state::{Frame, Standing};
+use crate::api::{Counts, Seq, Verb};
+use crate::event::{Erasure, Event};
+use crate::state::{Frame, Shard, Standing};
 use plimsoll::Offset;
 
 /// One in flight, one given back, one late, one dead, one fresh; and one fresh in another band.
@@ -100,4 +100,15 @@ fn an_end_behind_the_cursor_takes_nothing_back() {
     bench.apply(Event::Purged { queue: QUEUE, ends, next_seq, dead: false });
     assert_eq!(bench.planned(9), [id(LOW, 3, 2), id(LOW, 4, 1)]);
     assert_eq!(bench.queue().bytes(), 4 * u64::from(SIZE));
+}
+
+#[test]
+fn a_snapshot_has_erasures_unless_a_node_of_format_3_may_read_it() {
+    let (ids, frame) = (Seq(1)..=Seq(2), Frame { boot: 1, now_ms: 0, wall_ms: 0 });
+    let mut shard = Shard::new();
+    shard.add(QUEUE, &Default::default());
+    shard.erasures.push(Erasure { queue: QUEUE, ids, is_of_traces: true, until: Offset(9) });
+    assert_eq!(Shard::restore(&shard.snapshot(), &frame).unwrap().erasures, []);
+    shard.stores_balances = true;
+    assert_eq!(Shard::restore(&shard.snapshot(), &frame).unwrap().erasures, shard.erasures);
 }

@@ -2,8 +2,8 @@
 
 use super::{Call, Given, number, rates};
 use crate::api::{
-    Declaration, Fault, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running, SETTLE_MAX,
-    Settle, Settled, Settlement, StoredMessage, Verb, WHOLE_BYTES_HEADER,
+    Declaration, Fault, FaultKind, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running,
+    SETTLE_MAX, Settle, Settled, Settlement, StoredMessage, Verb, WHOLE_BYTES_HEADER,
 };
 use crate::http::answer::Answer;
 use crate::http::error::{Code, Problem};
@@ -16,6 +16,7 @@ use crate::http::wire::{
 };
 use crate::name::ConsumerName;
 use plimsoll_broker_core::broker::Received;
+use plimsoll_broker_core::service::ErrorKind;
 use serde_json::{json, value::RawValue};
 use std::time::Duration;
 
@@ -66,9 +67,18 @@ pub(in crate::http) async fn show(call: &Call<'_>) -> Given {
 
 pub(in crate::http) async fn cancel(call: &Call<'_>) -> Given {
     let (name, seq) = (call.queue()?, call.message()?);
+    let takes_finished = super::flag(call.fields, "finished")?;
     let cancelled = match super::flag(call.fields, "running")? {
-        false => call.caller.cancel(name, seq).await?,
-        true => call.caller.cancel_running(name, seq).await?,
+        false => call.caller.cancel(name, seq).await,
+        true => call.caller.cancel_running(name, seq).await,
+    };
+    let cancelled = match cancelled {
+        Err(error) if takes_finished && error.kind == ErrorKind::Fault(FaultKind::NoMessage) => {
+            call.caller.delete_finished(name, seq).await?;
+            let (id, was) = (seq.to_string(), "finished".into());
+            return Ok(Answer::json(200, &CancelledResponse { id, was }));
+        }
+        other => other?,
     };
     let status = if matches!(cancelled.was, MessageState::InFlight { .. }) { 202 } else { 200 };
     Ok(Answer::json(status, &CancelledResponse::from(&cancelled)))

@@ -235,7 +235,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
             },
         ],
     )
-    .query(&[field("running", "`true` cancels a message in flight too.")])
+    .query(&[field("running", "`true` cancels a message in flight too."), field("finished", "`true` deletes the outcome, the result and the stack trace of a finished message too.")])
     .errors(&[Code::Fault(FaultKind::MessageInFlight), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/receive",

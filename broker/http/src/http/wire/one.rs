@@ -65,7 +65,7 @@ impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
 #[cfg_attr(feature = "schema", schemars(rename = "Cancelled"))]
 pub struct CancelledResponse {
     pub id: String,
-    /// Its state before: `ready`, `delayed`, `in_flight` or `dead`.
+    /// Its state before: `ready`, `delayed`, `in_flight`, `dead` or `finished`.
     pub was: Cow<'static, str>,
 }
 

@@ -5,6 +5,7 @@
 
 mod backlog;
 mod coverage;
+mod deleted;
 pub mod follow_ups;
 pub mod groups;
 pub mod growth;
@@ -80,6 +81,7 @@ fn play(run: &mut Run) {
     }
     run.publish("purged", &vec![json!({ "payload": "x".repeat(1_000) }); 200]);
     run.publish("forgotten", &vec![json!({ "payload": "x" }); 200]);
+    deleted::prepare(run);
     large::publish(run);
     running::publish(run);
     replacing::publish(run);
@@ -97,6 +99,7 @@ fn play(run: &mut Run) {
 
     run.phase = "full: cancelling";
     running::cancel(run);
+    deleted::delete(run);
     for round in 0..2 {
         run.phase = ["full: first flood", "full: second flood"][round];
         flood(run, round);
@@ -131,6 +134,7 @@ fn play(run: &mut Run) {
         let left = ["ready", "delayed", "in_flight"].map(|state| run.count(queue, state));
         assert_eq!(left, [0; 3], "finished messages of {queue} are back");
     }
+    deleted::check(run);
     running::check_ended(run);
     until("a publish", || run.send("POST /queue/purged/messages", "", "x").status == 201);
     coverage::require_routes(run);

@@ -142,12 +142,17 @@ pub(crate) struct Cancel {
     /// Cancel the message even if it is in flight; its consumer is told to stop, but may still finish the work
     #[arg(long)]
     running: bool,
+    /// Like --running, and if the message has finished, delete its outcome, its result and its stack trace
+    #[arg(long)]
+    finished: bool,
 }
 
 impl Cancel {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
-        let was = if self.running {
+        let was = if self.finished {
+            queue.delete_message(self.id).await?
+        } else if self.running {
             queue.cancel_running(self.id).await?
         } else {
             queue.cancel(self.id).await?
@@ -157,7 +162,8 @@ impl Cancel {
         }
         let running = "running, and its consumer may still finish it";
         let (id, was) = (self.id, printable(if was == "in_flight" { running } else { &was }));
-        output::line(format_args!("message {id} of {} is cancelled; it was {was}", self.queue))
+        let done = if was == "finished" { "deleted" } else { "cancelled" };
+        output::line(format_args!("message {id} of {} is {done}; it was {was}", self.queue))
     }
 }
 

@@ -9,6 +9,7 @@ mod hold;
 mod position;
 mod read;
 mod sessions;
+mod startable;
 mod view;
 
 pub(super) use dispatch::allow_passing;
@@ -16,7 +17,7 @@ pub(crate) use hold::end_hold;
 pub(super) use read::Read;
 pub(crate) use sessions::keep_sets;
 
-use super::{Deliveries, Sink};
+use super::{Deliveries, Delivering, Sink};
 use crate::api::{QueueId, Turn};
 use crate::boot::Time;
 use crate::bounds;
@@ -92,6 +93,8 @@ pub(super) struct Pacing {
     heard: BTreeMap<String, Duration>,
     /// So many of the ready messages are counted as limited by a throttle without a key.
     limited: u64,
+    /// Until then it is scheduled without receivers too, because its startable messages were counted.
+    counted_until: Duration,
     /// None until somebody receives.
     scheduler: Option<Scheduler>,
 }
@@ -125,6 +128,13 @@ impl Pacing {
 
     pub(super) const fn is_scheduling(&self) -> bool {
         self.scheduler.is_some()
+    }
+}
+
+impl Delivering {
+    fn wants_schedule(&self, now: Duration) -> bool {
+        self.receivers.are_active(now)
+            || self.pacing.as_ref().is_some_and(|pacing| now < pacing.counted_until)
     }
 }
 
@@ -206,6 +216,7 @@ impl Deliveries {
                 is_leased,
                 heard: BTreeMap::new(),
                 limited: 0,
+                counted_until: Duration::ZERO,
                 scheduler: None,
             }));
             self.paced.queues.insert(queue);
@@ -238,7 +249,7 @@ impl Deliveries {
     /// Starts the scheduler of a paced queue, or keeps it, if somebody receives.
     fn start_scheduler(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
         let now = shard.time.elapsed();
-        let own = self.queues.get_mut(&queue).filter(|of| of.receivers.are_active(now));
+        let own = self.queues.get_mut(&queue).filter(|own| own.wants_schedule(now));
         let Some(own) = own else { return };
         let (Some(runtime), Some(mut state)) =
             (shard.queues.get_mut(&queue), shard.state.queue_mut(queue))

@@ -68,7 +68,7 @@ impl Deliveries {
         let own = self
             .queues
             .get_mut(&queue)
-            .filter(|of| is_allowed && of.receivers.are_active(shard.time.elapsed()))?;
+            .filter(|own| is_allowed && own.wants_schedule(shard.time.elapsed()))?;
         let (pacing, state) = (own.pacing.as_mut()?, shard.state.queue(queue)?);
         let scheduler = pacing.scheduler.as_mut().filter(|of| !of.is_looking)?;
         let (mut looks, unread) = (
