@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 /// The shortest time between two looks for missing files, and what each log adds to it.
 const PASS_REST: Duration = Duration::from_secs(5);
 const LOG_REST: Duration = Duration::from_millis(16);
-/// How often a copy looks for something to repair. After a failure it waits ten times as long as the try took, if that is longer.
+/// How often a copy looks for something to repair. After a failure it waits ten times as long as it has tried in vain, if that is longer.
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Damage in the engine log that has this base.
@@ -292,11 +292,13 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
         }
         let all =
             Vec::from_iter(mirror.state().damaged().map(|(name, of)| (name.clone(), of.clone())));
-        let begun = Instant::now();
+        let mut in_vain = Duration::ZERO;
         for (name, damage) in all {
-            if let Err(why) = repair(&mirror, &running, &turns, &name, damage).await {
+            let mut since = Instant::now();
+            if let Err(why) = repair(&mirror, &running, &turns, &name, damage, &mut since).await {
                 tracing::debug!(log = &*name, why, "a damaged log cannot be repaired yet");
-                rest = AGAIN.max(10 * begun.elapsed());
+                in_vain += since.elapsed();
+                rest = AGAIN.max(10 * in_vain);
             }
         }
     }
@@ -308,9 +310,10 @@ async fn repair(
     turns: &Semaphore,
     name: &Name,
     damage: Damage,
+    progressed: &mut Instant,
 ) -> Result<(), String> {
     if let Some(first) = damage.first {
-        let restored = restore(mirror, running, name, first).await;
+        let restored = restore(mirror, running, name, first, progressed).await;
         if let Err(Unrestored::NotYet(why)) = restored {
             return Err(why);
         }

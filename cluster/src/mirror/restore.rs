@@ -10,6 +10,7 @@ use plimsoll::{DamagedRecord, Offset, Record, Replacement};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 /// Damage seldom comes alone, so a repair goes on until it has read so many good bytes.
 const LOOK_AHEAD: usize = 64 << 20;
@@ -69,12 +70,13 @@ impl Mirror {
 }
 
 /// Repairs all damage from an offset on, in order. Each copy does so, and so the first damaged record of all is never hidden behind
-/// another copy's damage.
+/// another copy's damage. `progressed` gets the time of each repair.
 pub(super) async fn restore(
     mirror: &Arc<Mirror>,
     running: &Running<Replica>,
     name: &Name,
     mut from: u64,
+    progressed: &mut Instant,
 ) -> Result<(), Unrestored> {
     let mut last = None;
     loop {
@@ -103,6 +105,7 @@ pub(super) async fn restore(
             is_repaired.then_some(()).ok_or(Unrestored::NotInPlace)
         })
         .await?;
+        *progressed = Instant::now();
     }
 }
 
