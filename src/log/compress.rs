@@ -27,7 +27,9 @@ const BURST: Duration = Duration::from_secs(4);
 const FILLING_PARTS: u64 = 16;
 /// A commit of at least so many bytes tells how fast the device is.
 const LARGE_COMMIT: u64 = 64 << 10;
-/// It was slow if it took this long, and a further microsecond for so many bytes: about the speed of compressing.
+/// One below so many bytes waits mostly for the device's latency, which compressing only adds to. It never counts as slow.
+const BACKLOG_COMMIT: u64 = 512 << 10;
+/// A commit was slow if it took this long, and a further microsecond for so many bytes: about the speed of compressing.
 const SLOW: (Duration, u64) = (Duration::from_millis(1), 150);
 /// Slow commits count up to this, and others down. The device is the limit from half of it on.
 const SLOW_SCORE_MAX: u32 = 16;
@@ -69,7 +71,8 @@ impl Compression {
     /// Commits that end together may overwrite each other's scores, which only delays a change.
     pub(super) fn note_commit(&self, bytes: u64, took: Duration) {
         if bytes >= LARGE_COMMIT {
-            let is_slow = took > SLOW.0 + Duration::from_micros(bytes / SLOW.1);
+            let is_slow =
+                bytes >= BACKLOG_COMMIT && took > SLOW.0 + Duration::from_micros(bytes / SLOW.1);
             let score = self.slow_score.load(Relaxed);
             let score = if is_slow { score + 1 } else { score.saturating_sub(1) };
             self.slow_score.store(score.min(SLOW_SCORE_MAX), Relaxed);
@@ -198,14 +201,15 @@ mod tests {
             (0..count).for_each(|_| on.note_commit(bytes, Duration::from_millis(millis)));
         };
         assert_eq!(limited(&|on| on.note_free(1_500)), 1.0);
-        assert_eq!(limited(&|on| commits(on, 8, 200_000, 3)), 1.0);
+        assert_eq!(limited(&|on| commits(on, 8, 600_000, 6)), 1.0);
         for share in [
             limited(&|on| on.note_free(1_501)),
             limited(&|on| commits(on, 100, 4_096, 10)),
+            limited(&|on| commits(on, 100, 400_000, 10)),
             limited(&|on| {
-                [(100, 3), (9, 2)]
+                [(100, 6), (9, 4)]
                     .into_iter()
-                    .for_each(|(count, millis)| commits(on, count, 200_000, millis))
+                    .for_each(|(count, millis)| commits(on, count, 600_000, millis))
             }),
         ] {
             assert!((0.02..0.03).contains(&share), "{share}");
