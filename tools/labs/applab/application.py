@@ -17,11 +17,11 @@ FRAMEWORKS = ("python", "node", "celery", "dramatiq")
 Step = tuple[str, int]
 
 
-def worker_command(framework: str, name: str, queues: str) -> list[str]:
-    python, project = [sys.executable, "-m"], os.environ["NODE_PROJECT"]
+def worker_command(framework: str, name: str, queues: str, module: str = "") -> list[str]:
+    python, project, module = [sys.executable, "-m"], os.environ["NODE_PROJECT"], module or f"app_{framework}"
     return {
-        "python": [*python, "plimsoll_client", "app_python", "--processes=2"],
-        "node": ["node", f"{project}/node_modules/plimsoll-client/dist/command/main.js", f"{project}/app_node.mjs", "--processes=2"],
+        "python": [*python, "plimsoll_client", module, "--processes=2"],
+        "node": ["node", f"{project}/node_modules/plimsoll-client/dist/command/main.js", f"{project}/{module}.mjs", "--processes=2"],
         "celery": [*python, "celery", "--app=app_celery", "worker", "--concurrency=2", f"--hostname={name}", f"--queues={queues}"],
         "dramatiq": [*python, "dramatiq", "app_dramatiq", "--processes=1", "--threads=2"],
     }[framework]
@@ -43,11 +43,11 @@ class Application:
         }
         self._environments = {role: shared | login() for role in self._commands}
 
-    def start(self, role: str, **variables: str) -> None:
-        """A role such as "new worker" is one more worker."""
-        kind = role.split()[-1]
+    def start(self, role: str, /, *command: str, **variables: str) -> None:
+        """A role such as "new worker" is one more worker. One with a command of its own has the web publisher's token."""
+        kind = "web" if command else role.split()[-1]
         environment = self._environments[kind] | variables
-        self.programs[role] = Program(["setsid", *self._commands[kind]], environment, f"{self._scratch.name}/{role}")
+        self.programs[role] = Program(["setsid", *(command or self._commands[kind])], environment, f"{self._scratch.name}/{role}")
 
     def end_slow_job(self, number: int) -> None:
         Path(f"{self._notes.name}.{number}").touch()
