@@ -414,7 +414,7 @@ class Interrupted(RelayCase):
 class Crashes(Interrupted):
     def restart_broker_later(self, hours):
         # The command faketime would stand between a signal and the broker.
-        library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+        library = min(Path("/usr").glob("lib/*/faketime/libfaketimeMT.so.1"))
         script = Path(server.host, "later")
         variables = f"LD_PRELOAD='{library}' FAKETIME=+{hours}h FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1"
         script.write_text(f'#!/bin/sh\n{variables} exec "{PLIMSOLL}" "$@"\n')
