@@ -41,7 +41,9 @@ pub(super) fn look_ahead(
     let mut unique_keys = std::collections::BTreeSet::new();
     let has_groups = unique.is_some() && groups::are_on(shard, job.queue);
     let mut gathered = has_groups.then(Box::<Gathered>::default);
+    let mut follows_refusal = false;
     for (at, message) in job.messages.iter().enumerate() {
+        follows_refusal |= matches!(job.answers[..at].last(), Some(Some(Err(_))));
         if job.answers[at].is_some() {
             continue;
         }
@@ -66,6 +68,12 @@ pub(super) fn look_ahead(
         if needs_hold && held.is_none() && !is_moving(message) {
             let why = format!("an idempotency key that begins with {HELD_PREFIX:?} must be held");
             job.answers[at] = Some(Err(Fault::Unavailable(why.into())));
+            continue;
+        }
+        // Its publisher can mend the refused message and send it again, and this one must not be ahead then.
+        if follows_refusal && held.is_some() {
+            job.answers[at] =
+                Some(Err(Fault::Unavailable("an earlier message was refused".into())));
             continue;
         }
         let look = match look {
