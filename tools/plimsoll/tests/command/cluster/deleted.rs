@@ -35,7 +35,7 @@ fn what_is_deleted_stays_so_on_every_node_after_a_takeover() {
         for node in nodes.alive() {
             let mut shown = nodes.ask(node, "GET /finished", "").text().to_owned();
             for path in ["search", "messages/1/result", "messages/1/trace", "messages/2/trace"] {
-                shown += &nodes.ask(node, &format!("GET /queue/jobs/{path}"), "").text();
+                shown += nodes.ask(node, &format!("GET /queue/jobs/{path}"), "").text();
             }
             assert!(!shown.contains("GONE"), "node {node}: {shown}");
             assert_eq!(
