@@ -7,6 +7,7 @@
     python3 tools/labs/clusterlab/brokers PROGRAM full-disks [--seconds 60]
     python3 tools/labs/clusterlab/brokers PROGRAM retries [--nodes 1] [--fs xfs] [--disk 300M] [--jobs 90000] [--nacks 1000000]
     python3 tools/labs/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
+    python3 tools/labs/clusterlab/brokers PROGRAM bits [--when stopped] [--bits 1000] [--seed N]
     python3 tools/labs/clusterlab/brokers PROGRAM broken-link | leaving | stuck-messages | new-addresses | new-secret
     python3 tools/labs/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
 
@@ -27,6 +28,7 @@ import traceback
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(sys.path[0], "../../../testkit/python"))
 
+from bits import MOMENTS, bits
 from catch_up import catch_up, restart_behind
 from damage import damage
 from faults import FAULTS, faults
@@ -45,7 +47,7 @@ from upgrade import upgrade
 SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up, "retries": retries, "leaving": leaving}
 SCENES |= {"full-disks": full_disks, "damage": damage, "handovers": handovers, "broken-link": broken_link, "throttles": throttles}
 SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier, options.seconds), "stuck-messages": stuck_messages}
-SCENES |= {"restart-behind": restart_behind, "new-addresses": new_addresses, "new-secret": new_secret}
+SCENES |= {"restart-behind": restart_behind, "new-addresses": new_addresses, "new-secret": new_secret, "bits": bits}
 SKIPPED = 77
 
 
@@ -61,6 +63,8 @@ def main():
     parser.add_argument("--jobs", type=int, default=90_000)
     parser.add_argument("--nacks", type=int, default=1_000_000)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--bits", type=int, default=1_000, help="how many flip on each node")
+    parser.add_argument("--when", choices=MOMENTS, default="stopped", help="the state of all nodes when the bits flip")
     parser.add_argument("--fault", choices=[fault.__name__ for fault in FAULTS], help="only this one")
     parser.add_argument("--untimed", action="store_true", help="do not judge rates and how long service stops, as on a busy machine")
     parser.add_argument("--sync-after", type=int, default=30, help="cluster.sync_after, in seconds")
