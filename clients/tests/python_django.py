@@ -115,6 +115,23 @@ class Plain(unittest.TestCase):
             client.worker(own).run(until_empty=True)
         self.assertEqual(seen, ["start", "stored", "other"])
 
+    def test_tasks(self):
+        tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
+        for broker in (contextlib.nullcontext(), FakeBroker()):
+            with broker:
+                queue = tasks.default_task_backend.job_queue(os.environ["QUEUE"])
+                sent = odd.enqueue(), divide.enqueue(6, by=3), divide.enqueue(1, 0), odd.using(run_after=tomorrow).enqueue()
+                self.assertEqual([one.priority for one in queue.peek()], [5, 5, 4])
+                client.worker(queue).run(until_empty=True)
+                unfit, done, failed, _ = found = [one.task.get_result(one.id) for one in sent]
+                self.assertEqual([one.status for one in found], ["FAILED", "SUCCESSFUL", "FAILED", "READY"])
+                self.assertIn("cannot be kept", unfit.errors[0].traceback)
+                self.assertEqual((done.return_value, done.args, done.kwargs, done.attempts), ([2, 1], [6], {"by": 3}, 1))
+                self.assertEqual((failed.errors[0].exception_class, failed.args), (ZeroDivisionError, [1, 0]))
+                for id in ("a", "1:other", "9" + done.id):
+                    self.assertRaises(tasks.exceptions.TaskResultDoesNotExist, divide.get_result, id)
+
+class Refusals(unittest.TestCase):
     def test_a_refused_job_neither_drops_nor_holds_up_the_others_of_its_transaction(self):
         brief, seen = Client(timeout_ms=1_000), []
         mail, payments = brief.job_queue("mail", max_messages=1), brief.job_queue("payments")
@@ -139,23 +156,6 @@ class Plain(unittest.TestCase):
                 for name in "abcdef":
                     on_commit(down.job_queue(name).job(lambda: None)).enqueue()
         self.assertLess(time.monotonic() - began, 15)
-
-    def test_tasks(self):
-        tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
-        for broker in (contextlib.nullcontext(), FakeBroker()):
-            with broker:
-                queue = tasks.default_task_backend.job_queue(os.environ["QUEUE"])
-                sent = odd.enqueue(), divide.enqueue(6, by=3), divide.enqueue(1, 0), odd.using(run_after=tomorrow).enqueue()
-                self.assertEqual([one.priority for one in queue.peek()], [5, 5, 4])
-                client.worker(queue).run(until_empty=True)
-                unfit, done, failed, _ = found = [one.task.get_result(one.id) for one in sent]
-                self.assertEqual([one.status for one in found], ["FAILED", "SUCCESSFUL", "FAILED", "READY"])
-                self.assertIn("cannot be kept", unfit.errors[0].traceback)
-                self.assertEqual((done.return_value, done.args, done.kwargs, done.attempts), ([2, 1], [6], {"by": 3}, 1))
-                self.assertEqual((failed.errors[0].exception_class, failed.args), (ZeroDivisionError, [1, 0]))
-                for id in ("a", "1:other", "9" + done.id):
-                    self.assertRaises(tasks.exceptions.TaskResultDoesNotExist, divide.get_result, id)
-unittest.main()
 """
 PLAIN = """
 client.job_queue(os.environ["QUEUE"]).job(name="look")(lambda: sql("select 1"))
@@ -175,8 +175,10 @@ def look():
 
 class Django(WithCommand):
     def test_the_tests_of_a_site(self):
-        program = self.script(SITE % {"ENGINE": "django.db.backends.sqlite3", "NAME": self.file("", ".db")}, TESTS)
-        self.assertEqual(program.exit_code(), 0, program.log())
+        for cases in (["InTransaction", "Plain"], ["Refusals"]):
+            site = SITE % {"ENGINE": "django.db.backends.sqlite3", "NAME": self.file("", ".db")}
+            program = self.script(site, TESTS, f"unittest.main(defaultTest={cases})")
+            self.assertEqual(program.exit_code(), 0, program.log())
 
     @long
     def test_no_job_fails_after_a_restart_of_postgresql(self):
