@@ -316,7 +316,8 @@ class Refusals(RelayCase):
     def test_no_row_passes_one_that_the_broker_refuses_alone(self):
         self.declare(ordering_key=BY_ACCOUNT, max_bytes=100_000)
         own = {"idempotency_key": "own"}
-        self.insert(good("a0", "a") | own, good("a1", "a") | own, good("a2", "a"), good("x" * 200_000, "b"), good("b1", "b"), good("d", "d"))
+        self.insert(good("a0", "a") | own, good("a1", "a") | own, good("a2", "a"))
+        self.insert(good("x" * 200_000, "b"), good("b1", "b"), good("d", "d"))
         self.leaves(self.relay(), waiting=2, failed=2)
         self.assertEqual(payloads(self.take()), ["a0", "d"])
 
