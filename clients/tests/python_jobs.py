@@ -14,6 +14,7 @@ from decimal import Decimal
 from pathlib import Path
 from time import monotonic
 from typing import Annotated, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
+from urllib.parse import quote
 from uuid import UUID
 
 import freezegun
@@ -293,6 +294,8 @@ class Jobs(Case):
         self.ask("PUT", ordering_key=[{"header": "do"}], lease_ms=2_000)
         self.add()
         stopped, proxy = [], self.proxy(extend=[(502, {}, b"")] * 10_000)
+        # The worker must ask whether the queue is ordered, and its first try fails.
+        proxy.faults[quote(self.queue, safe="")] = [(502, {}, b"")]
         worker = AsyncClient(proxy.url).queue(self.queue).worker(handle)
         with self.assertLogs("plimsoll_client"):
             asyncio.run(worker.run())

@@ -97,6 +97,7 @@ class Consumer:
 
     def _has_strict_leases(self) -> bool:
         """In an ordered queue, the end of a lease lets the next message with that key begin."""
+        self._endings.learn_settings()
         return self._plan.strict_leases or self._endings.is_ordered
 
     def start(self, on_empty: Callable[[], None] | None) -> None:
@@ -183,7 +184,7 @@ class Consumer:
         lease = Lease(message, lost, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
         self._leases.add(lease)
         self._linger.note_arrival(self.feed.unsettled)
-        self._endings.note_arrival()
+        self._endings.learn_settings()
         task = asyncio.create_task(self._handle(lease, is_reserved))
         self._handling.add(task)
         task.add_done_callback(self._handling.discard)

@@ -58,7 +58,7 @@ class Endings:
         self._max_attempts = settings["max_attempts"] or math.inf
         self.is_ordered = bool(settings.get("ordering_key"))
 
-    def note_arrival(self) -> None:
+    def learn_settings(self) -> None:
         """A plain handler's worker has not read the settings yet, and the broker may be away when they are needed."""
         if self._max_attempts is None:
             self._refresh()
