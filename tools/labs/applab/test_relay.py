@@ -321,6 +321,12 @@ class Refusals(RelayCase):
         self.leaves(self.relay(), waiting=2, failed=2)
         self.assertEqual(payloads(self.take()), ["a0", "d"])
 
+    def test_a_row_that_cannot_be_read_in_full_holds_up_its_key(self):
+        self.declare(ordering_key=BY_ACCOUNT)
+        self.insert(good("number", 7), good("text", "7"), good("\ud800", "a"), good("a1", "a"), good("d", "d"))
+        self.leaves(self.relay(), waiting=2, failed=2)
+        self.assertEqual(payloads(self.take()), ["d"])
+
     def test_large_and_odd_rows(self):
         self.declare(max_payload_bytes=3 << 20)
         fine = ["\0", "x" * (2 << 20), *["y" * 600_000] * 8, "end"]

@@ -1,6 +1,7 @@
 //! A row of the outbox table as a message. No I/O.
 
 use plimsoll_client::Key;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 const FOLLOWER: &str = "plimsoll-group";
@@ -18,6 +19,7 @@ pub(super) struct Row {
     pub(super) key: String,
     /// What to publish. If the row has no object that can be read, this is a text, which the broker refuses.
     pub(super) line: Value,
+    message: String,
     settings: Option<String>,
     /// It is a member whose follower is not stored yet.
     pub(super) lacks_group: bool,
@@ -34,7 +36,7 @@ impl Row {
             Err(_) => Value::from("not a JSON object"),
         };
         let lacks_group = is_member && group.is_none();
-        Self { id, key, line, settings, lacks_group, lacks_ordering_key }
+        Self { id, key, line, message, settings, lacks_group, lacks_ordering_key }
     }
 
     fn has_header(&self, name: &str) -> bool {
@@ -61,12 +63,25 @@ impl Row {
 
     /// Empty if it has none. Only the broker can compute a script's attributes, so all rows count as equal in those.
     pub(super) fn ordering_key(&self, parts: &[Key]) -> String {
-        let value = |part: &Key| match part {
-            Key::Header(name) => self.line["headers"][name].as_str(),
-            Key::FairnessKey => self.line["fairness_key"].as_str(),
-            _ => Some(""),
+        /// A bad row needs its key too, so this skips the payload, and takes a number for its text.
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Fields {
+            headers: Value,
+            fairness_key: Value,
+        }
+        let fields: Fields = serde_json::from_str(&self.message).unwrap_or_default();
+        let text = |value: &Value| match value {
+            Value::Null => None,
+            Value::String(text) => Some(text.clone()),
+            other => Some(other.to_string()),
         };
-        let values: Option<Vec<&str>> = parts.iter().map(value).collect();
+        let value = |part: &Key| match part {
+            Key::Header(name) => text(&fields.headers[name]),
+            Key::FairnessKey => text(&fields.fairness_key),
+            _ => Some(String::new()),
+        };
+        let values: Option<Vec<String>> = parts.iter().map(value).collect();
         let values = values.filter(|values| !values.is_empty());
         let key = values.map(|values| Value::from(values).to_string()).unwrap_or_default();
         key.chars().take(ORDERING_KEY_MAX).collect()
