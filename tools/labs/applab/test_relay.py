@@ -149,7 +149,7 @@ class Rows(RelayCase):
         self.assertEqual(payloads(self.take()), [*map(str, range(2_250)), "late", "after late"])
 
     def test_the_insert_of_the_manual(self):
-        page = (Path(__file__).parents[3] / "docs/guides/outbox.md").read_text()
+        page = (Path(__file__).parents[3] / "docs/reference/outbox.md").read_text()
         self.declare("mail")
         self.sql(re.search(r"INSERT INTO plimsoll_outbox[^;]*;", page)[0])
         self.leaves(self.relay())
