@@ -70,9 +70,15 @@ stop TERM
 for node in 1 2 3; do
     promtool check metrics <"$SCRATCH/node-$node"
 done
-# A node of a cluster has every metric.
+# Its database is missing, so it never asks a broker.
+start "$plimsoll" relay --database "postgres:///none?host=$SCRATCH" --metrics-listen 127.0.0.1:0
+until_true grep -q 'metrics are at' "$SCRATCH/log"
+curl -fsS -o "$SCRATCH/relay" "$(sed -n 's/.*metrics are at //p' "$SCRATCH/log")"
+stop TERM
+promtool check metrics <"$SCRATCH/relay"
+# A node of a cluster and the relay have every metric.
 for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/operating/monitoring.md | sort -u); do
-    grep -qE "^# TYPE ($name|$(sed -E 's/_(bucket|sum|count)$//' <<<"$name")) " "$SCRATCH/node-1" || { echo "there is no $name"; exit 1; }
+    grep -qE "^# TYPE ($name|$(sed -E 's/_(bucket|sum|count)$//' <<<"$name")) " "$SCRATCH"/{node-1,relay} || { echo "there is no $name"; exit 1; }
     ! grep -q "^# HELP ${name%_bucket} Deprecated" "$SCRATCH/node-1" || { echo "$name is deprecated"; exit 1; }
 done
 echo "promtool has nothing against the metrics"
