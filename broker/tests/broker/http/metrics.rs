@@ -138,11 +138,12 @@ async fn every_metric_of_the_alerts_the_grafana_dashboard_and_the_manual_exists(
             .filter(|word| word.starts_with("plimsoll_") || word.starts_with("process_"))
             .collect();
         assert!(names.len() > 10);
-        // Only a node of a cluster has these. `.ci/checks/check-monitoring.sh` looks at one.
-        let of_clusters = ["cluster_", "shard_term", "copy_", "catch_up_", "requests_passed_on_"];
-        let is_of_clusters =
-            |name: &&str| of_clusters.iter().any(|of| name.starts_with(&format!("plimsoll_{of}")));
-        for name in names.into_iter().filter(|name| !is_of_clusters(name)) {
+        // Only a node of a cluster has these, or the relay. `.ci/checks/check-monitoring.sh` looks at both.
+        let of_others =
+            ["cluster_", "shard_term", "copy_", "catch_up_", "requests_passed_on_", "relay_"];
+        let is_of_others =
+            |name: &&str| of_others.iter().any(|of| name.starts_with(&format!("plimsoll_{of}")));
+        for name in names.into_iter().filter(|name| !is_of_others(name)) {
             let parts = ["_bucket", "_sum", "_count"].map(|part| name.strip_suffix(part));
             let is_histogram = |family: &&str| text.contains(&format!("# TYPE {family} histogram"));
             let family = parts.into_iter().flatten().find(is_histogram).unwrap_or(name);
