@@ -82,6 +82,10 @@ pub(super) async fn start(mut chance: Rng) -> impl Future<Output = ()> {
     });
     async move {
         is_over.set(true);
+        until("the relay's last row is stored", 60, async || {
+            task.is_finished().then_some(()).ok_or_else(String::new)
+        })
+        .await;
         let rows = task.await.unwrap();
         until("each row of the relay comes", 120, async || {
             let count = seen.borrow().len();
