@@ -2,6 +2,7 @@
 
 use broker_tests::common::message;
 use broker_tests::scene::Scene;
+use broker_tests::served::Served;
 use plimsoll::fs::FileSystem;
 use plimsoll_broker_core::api::{Fault, HoldKeys, NewMessage, Verb};
 use serde_json::json;
@@ -103,4 +104,19 @@ async fn each_tenant_has_its_own_keys_and_its_own_bound() {
     scene.crash().await;
     assert!(matches!(ask(&scene, "a", 10_000..10_002, 0..1).await, Err(Fault::Limited(_))));
     assert_eq!(ask(&scene, "a", 10_000..10_001, 0..0).await.unwrap(), 10_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_keys_count_as_state_at_once() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let charged = async || served.metric(r#"plimsoll_memory_account_bytes{use="queues"}"#).await;
+    let before = charged().await;
+    for (request, bytes) in [(request(0..1_000, 0..0), 384_000.0), (request(0..0, 0..1_000), 0.0)] {
+        served
+            .ask_as("", "POST /queue/jobs/held-keys", &json!(request).to_string())
+            .await
+            .is(200, "");
+        assert!((charged().await - before - bytes).abs() < 20_000.0);
+    }
 }

@@ -292,7 +292,7 @@ class HeldKeys(Created):
     def create(self, number: int) -> bool:
         hold = {row: f"{number}-{row}" for row in range(1_000)}
         queue = f"queue/{self.queue}-{number // 10}"
-        is_declared = number < 200 and self.client.has_room_for("PUT", queue)
+        is_declared = self.client.has_room_for("PUT", queue)
         return is_declared and self.client.has_room_for("POST", f"{queue}/held-keys", holder=str(number), hold=hold)
 
     def drain(self) -> None:

@@ -101,6 +101,9 @@ impl<D: Sink> Shard<D> {
         }
         if !changes.is_empty() {
             self.dedup.hold(queue, state.held_keys().keys());
+            drop(state);
+            self.charge(queue);
+            self.touched.insert(queue);
         }
     }
 
