@@ -15,7 +15,7 @@ crates=$({ "${tree[@]}" --edges normal,no-proc-macro && "${tree[@]}" | grep '^lu
 for crate in $crates; do
     directory=$(dirname "$(grep -m 1 -F "/$crate/Cargo.toml" <<<"$manifests")")
     files=$(find "$directory" -type f -regextype posix-extended \
-        -iregex '.*/((un)?licen[cs]e|copying|copyright|notice)[^/]*' ! -name '*.rs' -printf '%P\n' | sort)
+        -iregex '.*/((un)?licen[cs]e|copying|copyright|notice)[^/]*|.*/LICENSES/[^/]*' ! -name '*.rs' -printf '%P\n' | sort)
     if [[ $directory != */"$crate" || -z $files ]]; then
         echo "found no licence text of the crate $crate" >&2
         exit 1
