@@ -46,7 +46,7 @@ put etc/plimsoll/plimsoll.toml <packaging/debian/plimsoll.toml
 "$program" completions fish | put usr/share/fish/vendor_completions.d/plimsoll.fish
 
 # The program's help refers to the manual. The rest is what the manual links to.
-for page in ./*.md amqp/README.md docs/README.md docs/*/*.* docs/reference/http/*.md \
+for page in ./*.md amqp/*.md docs/README.md docs/*/*.* docs/reference/http/*.md \
     {broker,cluster,dashboard,fuzz,benches/*,clients/*,tools/*,tools/labs/*,tools/plimsoll/tests/released}/*.md \
     limits.example.toml examples/{workers/worker.*,openraft/src/lib.rs} monitoring/{alerts.yml,grafana.json} \
     packaging/{plimsoll.service,container/plimsoll.toml,compose/*,kubernetes/*,proxies/*}; do
