@@ -1,12 +1,13 @@
 //! Receipts: what names a delivery in an ack, as text that nobody else can make.
 
-use crate::api::{Band, QueueId, Seq};
+use crate::api::{Band, QueueId, Seq, Settled};
 use crate::event::{DeliveryId, Place};
 use crate::wire::Bytes;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use plimsoll::Offset;
 use siphasher::sip128::SipHasher24;
+use std::cmp::Ordering;
 
 /// The delivery: number, band, offset, attempt.
 const ID_LEN: usize = 8 + 1 + 8 + 4;
@@ -14,6 +15,8 @@ const ID_LEN: usize = 8 + 1 + 8 + 4;
 const WIDE: u8 = 0x80;
 /// With the keyed hash behind it.
 const LEN: usize = ID_LEN + 16;
+/// So many bits of the hash are not mixed with the number of replays.
+const CHECKED_BITS: u32 = 96;
 /// As text.
 const TEXT_LEN: usize = 50;
 /// What is hashed begins with this, so that no other use of the key gives a receipt.
@@ -43,10 +46,17 @@ impl Receipts {
     /// The receipt of a delivery: 50 letters, digits, `-` and `_`.
     #[must_use]
     pub fn issue(&self, queue: QueueId, id: &DeliveryId) -> String {
+        self.issue_after(queue, id, 0)
+    }
+
+    /// The same after so many replays of a subscription, each of which gives the same deliveries again. Their number is added to the end
+    /// of the hash.
+    pub(crate) fn issue_after(&self, queue: QueueId, id: &DeliveryId, replays: u64) -> String {
         let front = front(id);
         let mut bytes = [0; LEN];
         bytes[..ID_LEN].copy_from_slice(&front);
-        bytes[ID_LEN..].copy_from_slice(&self.seal(queue, &front));
+        let seal = self.seal(queue, &front) ^ (u128::from(replays) << CHECKED_BITS);
+        bytes[ID_LEN..].copy_from_slice(&seal.to_le_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
@@ -54,6 +64,25 @@ impl Receipts {
     /// this key.
     #[must_use]
     pub fn read(&self, queue: QueueId, text: &str) -> Option<DeliveryId> {
+        self.read_after(queue, text, 0).ok()
+    }
+
+    /// The same after so many replays. Fails with the answer to the receipt.
+    pub(crate) fn read_after(
+        &self,
+        queue: QueueId,
+        text: &str,
+        replays: u64,
+    ) -> Result<DeliveryId, Settled> {
+        let (id, issued_after) = self.parse(queue, text).ok_or(Settled::Foreign)?;
+        match issued_after.cmp(&replays.into()) {
+            Ordering::Equal => Ok(id),
+            Ordering::Less => Err(Settled::Gone),
+            Ordering::Greater => Err(Settled::Foreign),
+        }
+    }
+
+    fn parse(&self, queue: QueueId, text: &str) -> Option<(DeliveryId, u128)> {
         if text.len() != TEXT_LEN {
             return None;
         }
@@ -61,21 +90,17 @@ impl Receipts {
         // Strict: of the texts that could mean these bytes, only the one that was issued is a receipt.
         let len = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
         let (front, seal) = bytes.get(..len)?.split_first_chunk::<ID_LEN>()?;
-        let right = self.seal(queue, front);
-        // All bytes are compared, so that the time says nothing about where the first wrong one is.
-        let wrong = right.iter().zip(seal).fold(0, |wrong, (a, b)| wrong | (a ^ b));
-        if seal.len() != right.len() || wrong != 0 {
-            return None;
-        }
-        id(front)
+        // One comparison, so that the time says nothing about where the first wrong byte is.
+        let rest = self.seal(queue, front) ^ u128::from_le_bytes(seal.try_into().ok()?);
+        Some((id(front).filter(|_| rest % (1 << CHECKED_BITS) == 0)?, rest >> CHECKED_BITS))
     }
 
-    fn seal(&self, queue: QueueId, front: &[u8; ID_LEN]) -> [u8; 16] {
+    fn seal(&self, queue: QueueId, front: &[u8; ID_LEN]) -> u128 {
         let mut bytes = [0; 16 + ID_LEN];
         bytes[..8].copy_from_slice(DOMAIN);
         bytes[8..16].copy_from_slice(&queue.0.to_le_bytes());
         bytes[16..].copy_from_slice(front);
-        self.hasher.hash(&bytes).as_bytes()
+        u128::from_le_bytes(self.hasher.hash(&bytes).as_bytes())
     }
 }
 

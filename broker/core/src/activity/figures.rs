@@ -198,7 +198,15 @@ mod tests {
     /// A queue at second 1,000, which is also 1,000,000 Unix milliseconds.
     fn queue(name: &str, (was, ready): (u64, u64), age: u64, consumers: u64) -> Figures {
         let (name, counts) = (QueueName::new(name).unwrap(), Counts { ready, ..Counts::default() });
-        let summary = QueueSummary { name, revision: 1, counts, paused: false, trouble: None };
+        let summary = QueueSummary {
+            topic: None,
+            subscription: None,
+            name,
+            revision: 1,
+            counts,
+            paused: false,
+            trouble: None,
+        };
         let (mut trail, totals) = (Trail::default(), QueueTotals::default());
         trail.note(900, (2, || 300), &totals, was);
         trail.note(990, (2, || 300), &totals, ready);

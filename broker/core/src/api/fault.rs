@@ -23,6 +23,34 @@ pub struct Full {
     pub retry_after: Duration,
 }
 
+impl Full {
+    /// The `limit` of a topic that is too large for its disk, because of its retention.
+    pub(crate) const RETENTION: &str = "retention";
+    /// The same because of a subscription.
+    pub(crate) const SUBSCRIPTION: &str = "subscription";
+}
+
+impl fmt::Display for Full {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self { limit, depth, max, .. }, queue) = (self, self.queue.as_str());
+        let cause = match *limit {
+            Self::RETENTION => "its retention keeps them, so shorten that, or purge the topic",
+            Self::SUBSCRIPTION => "a subscription still needs them, so serve, purge or delete that",
+            _ => {
+                let whose = if *limit == "broker.prefix_bytes" { "the prefix of " } else { "" };
+                return write!(
+                    to,
+                    "{whose}queue {queue:?} holds {depth} of at most {max} ({limit})"
+                );
+            }
+        };
+        write!(
+            to,
+            "disk space is low, and the messages of topic {queue:?} take more than is left; {cause}"
+        )
+    }
+}
+
 /// Why something was not done, or perhaps not done.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -108,7 +136,7 @@ pub enum Fault {
     #[error(transparent)]
     Limited(#[from] Limited),
     /// Refused for the queue's own limits; nothing was applied. 429 `QUEUE_FULL`.
-    #[error("{}queue {:?} holds {} of at most {} ({})", if .0.limit == "broker.prefix_bytes" { "the prefix of " } else { "" }, .0.queue.as_str(), .0.depth, .0.max, .0.limit)]
+    #[error("{0}")]
     Full(Box<Full>),
     /// Not done: the storage cannot, or the broker is starting or stopping. Nothing was applied. 503.
     #[error("{0}")]
@@ -160,6 +188,14 @@ pub enum Fault {
         /// The queue's limit.
         max: u64,
     },
+    /// A topic takes no large messages. 413.
+    #[error("the message has {len} bytes, and a topic takes payloads of at most {max}")]
+    LargerThanTopic {
+        /// The message's size.
+        len: u64,
+        /// The largest payload that is stored as one record.
+        max: u64,
+    },
     /// A follower or a member for a queue without the setting `groups`. 400.
     #[error("groups are turned off for this queue: set its setting groups to true")]
     GroupsOff,
@@ -185,6 +221,15 @@ pub enum Fault {
     /// A queue that was to be deleted only if it is empty. 409.
     #[error("queue {:?} is not empty", .0.as_str())]
     NotEmpty(QueueName),
+    /// A topic that was to be deleted. 409.
+    #[error("topic {:?} has subscriptions; delete those first", .0.as_str())]
+    HasSubscriptions(QueueName),
+    /// A subscription that was to be replayed; the text says what to wait for. 409.
+    #[error("a replay needs a paused subscription with nothing in flight, and {0}")]
+    SubscriptionActive(&'static str),
+    /// Messages of a topic from a position on; no message from this id on is missing. 410.
+    #[error("messages from that position on are deleted; the first id is {0}")]
+    MessagesDeleted(Seq),
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -230,6 +275,12 @@ pub enum FaultKind {
     RateLimited,
     /// See [`Fault::NotEmpty`].
     NotEmpty,
+    /// See [`Fault::HasSubscriptions`].
+    HasSubscriptions,
+    /// See [`Fault::SubscriptionActive`].
+    SubscriptionActive,
+    /// See [`Fault::MessagesDeleted`].
+    MessagesDeleted,
 }
 
 impl Fault {
@@ -261,6 +312,7 @@ impl Fault {
             | Self::LargerThanDisk { .. }
             | Self::LargerThanQueue { .. }
             | Self::LargerThanReady { .. }
+            | Self::LargerThanTopic { .. }
             | Self::LargerThanQuota { .. } => FaultKind::PayloadTooLarge,
             Self::HeadersTooLarge { .. } => FaultKind::HeadersTooLarge,
             Self::Limited(_) => FaultKind::Limited,
@@ -273,6 +325,9 @@ impl Fault {
             Self::ThrottlesFull(_) => FaultKind::ThrottlesFull,
             Self::RateLimited(_) => FaultKind::RateLimited,
             Self::NotEmpty(_) => FaultKind::NotEmpty,
+            Self::HasSubscriptions(_) => FaultKind::HasSubscriptions,
+            Self::SubscriptionActive(_) => FaultKind::SubscriptionActive,
+            Self::MessagesDeleted(_) => FaultKind::MessagesDeleted,
         }
     }
 }
@@ -301,6 +356,9 @@ impl FaultKind {
             Self::NoMessage => "MESSAGE_NOT_FOUND",
             Self::MessageInFlight => "MESSAGE_IN_FLIGHT",
             Self::NotEmpty => "QUEUE_NOT_EMPTY",
+            Self::HasSubscriptions => "TOPIC_HAS_SUBSCRIPTIONS",
+            Self::SubscriptionActive => "SUBSCRIPTION_ACTIVE",
+            Self::MessagesDeleted => "MESSAGES_DELETED",
             Self::OtherSettings => "QUEUE_EXISTS",
             Self::OtherRevision => "REVISION_MISMATCH",
             Self::KeyReused => "IDEMPOTENCY_KEY_REUSED",

@@ -21,6 +21,8 @@ pub enum Feature {
     Compression,
     /// Idempotency keys that are kept until they are released.
     HeldKeys,
+    /// Topics and their subscriptions.
+    Topics,
 }
 
 impl Feature {
@@ -34,7 +36,8 @@ impl Feature {
             | Self::FirstIds
             | Self::HighPriorities
             | Self::Compression
-            | Self::HeldKeys => 4,
+            | Self::HeldKeys
+            | Self::Topics => 4,
         }
     }
 

@@ -29,6 +29,7 @@ mod serial;
 mod setting;
 mod settle;
 mod throttle;
+mod topic;
 mod totals;
 mod unique;
 mod webhook;
@@ -92,6 +93,10 @@ pub use throttle::{
     Missing, QueueThrottle, QueueThrottles, Throttle, ThrottleConflict, ThrottleView,
 };
 pub(crate) use throttle::{HOLD_MAX, THROTTLES_MAX};
+pub use topic::{
+    LOG_PAGE_MAX, LogPage, Position, Replayed, SUBSCRIPTIONS_MAX, SubscriptionFigures,
+    SubscriptionSettings, TopicFigures, TopicSettings, WhenBehind, WhenDiskLow,
+};
 pub use totals::QueueTotals;
 pub(crate) use unique::TENANT_HEADER;
 pub use webhook::{Webhook, WebhookSecret, WebhookSender};
@@ -302,7 +307,7 @@ pub(crate) struct Exemptions {
     pub(crate) queue_length: bool,
     /// It is a running job's, and may use the room for jobs.
     pub(crate) follow_up: bool,
-    /// That job's worker serves the queue.
+    /// That job's worker serves the queue, or the job is of a subscription of the topic.
     pub(crate) queue_depth: bool,
     /// Also of AMQP and webhooks, which have limits of their own.
     pub(crate) payload_max: bool,

@@ -1,6 +1,9 @@
 //! Queues: their settings, and what can be seen of them.
 
-use super::{KeyPart, NoMessages, QueueThrottle, Webhook, is_default};
+use super::{
+    KeyPart, NoMessages, QueueThrottle, SubscriptionFigures, SubscriptionSettings, TopicFigures,
+    TopicSettings, Webhook, is_default,
+};
 use crate::name::QueueName;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -104,6 +107,12 @@ pub struct QueueSettings {
     /// Whether it takes new groups. Open ones go on when it is turned off. Left out if it is false.
     #[serde(skip_serializing_if = "is_default")]
     pub groups: bool,
+    /// Makes it a topic, which keeps its messages for its subscriptions. Fixed when it is declared. Left out if it is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<TopicSettings>,
+    /// Makes it a subscription, which gets every message of a topic. Fixed when it is declared. Left out if it is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<Box<SubscriptionSettings>>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Restoring>,
@@ -185,6 +194,8 @@ impl Default for QueueSettings {
             max_ready_bytes: 0,
             dead_letter_dropped: false,
             groups: false,
+            topic: None,
+            subscription: None,
             restoring: None,
         }
     }
@@ -274,7 +285,7 @@ impl QueueSettings {
 
     /// The settings that are left out of JSON at their defaults, with those defaults.
     #[must_use]
-    pub(crate) fn omitted_defaults() -> [(&'static str, Value); 12] {
+    pub(crate) fn omitted_defaults() -> [(&'static str, Value); 14] {
         let none = || Value::Array(Vec::new());
         [
             ("throttles", none()),
@@ -289,6 +300,8 @@ impl QueueSettings {
             ("max_ready_bytes", 0.into()),
             ("dead_letter_dropped", false.into()),
             ("groups", false.into()),
+            ("topic", Value::Null),
+            ("subscription", Value::Null),
         ]
     }
 
@@ -311,6 +324,7 @@ impl QueueSettings {
     /// The first field that is out of them.
     pub fn check(&self) -> Result<(), SettingsError> {
         let refuse = |field, reason| Err(SettingsError { field, reason });
+        self.check_kind()?;
         if !matches!(self.max_payload_bytes, 0 | super::PAYLOAD_FLOOR..=super::LARGE_PAYLOAD_MAX) {
             return refuse("max_payload_bytes", "0, or 32768 to 33554432 are allowed");
         }
@@ -495,6 +509,12 @@ pub struct QueueSummary {
     pub paused: bool,
     /// Why it cannot be read or written, while that is so.
     pub trouble: Option<String>,
+    /// Of a topic. Its `counts` are 0, because it delivers nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<TopicFigures>,
+    /// Of a subscription.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<SubscriptionFigures>,
 }
 
 /// All that can be seen of a queue.
@@ -518,6 +538,9 @@ pub struct QueueView {
     pub delivered: u64,
     /// See `published`.
     pub acked: u64,
+    /// Those of a topic, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<QueueSummary>,
 }
 
 /// A queue that refuses publishes because it is full.

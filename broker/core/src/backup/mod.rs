@@ -6,9 +6,10 @@ mod record;
 mod tests;
 mod verify;
 
+pub(crate) use record::ID_MAX;
 pub use record::{
     Admin, Count, Dead, Deleted, End, Failed, Head, Message, Origin, Outcome, Progress, Queue,
-    Record, Scheduled,
+    Record, Scheduled, Unfinished,
 };
 pub use verify::{BadBackup, Summary, Verifier};
 

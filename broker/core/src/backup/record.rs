@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// No queue gets so far, and the ids after a restore do not overflow.
-pub(super) const ID_MAX: u64 = 1 << 62;
+pub(crate) const ID_MAX: u64 = 1 << 62;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -25,6 +25,7 @@ pub enum Record {
     Routing(crate::routing::Routing),
     Queue(Box<Queue>),
     Message(Box<Message>),
+    Unfinished(Box<Unfinished>),
     Result(Outcome),
     Trace(Outcome),
     Schedule(Box<Scheduled>),
@@ -72,6 +73,21 @@ pub struct Queue {
     /// Their stored form, in base64.
     #[serde(default, skip_serializing_if = "is_default")]
     pub groups: Vec<String>,
+    /// The id of the last message that a topic has deleted, and when that was published. The file has earlier ones only for subscriptions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deleted: (u64, u64),
+}
+
+/// A message of a topic that a subscription has not finished. A subscription's last record stands for all later messages too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Unfinished {
+    pub queue: QueueName,
+    /// The id in the record before, or 0. The messages in between are finished.
+    pub after: u64,
+    pub id: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: Progress,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,6 +250,22 @@ pub struct Count {
     pub top: u64,
 }
 
+fn check_error(error: Option<&str>) -> Result<(), String> {
+    let fits = error.is_none_or(|error| (1..=ERROR_MAX).contains(&error.len()));
+    if fits { Ok(()) } else { Err(format!("an error has 1 to {ERROR_MAX} bytes")) }
+}
+
+impl Progress {
+    /// What a broker stores of it, with all times `shift_ms` later.
+    pub(crate) fn restored(mut self, shift_ms: u64) -> Result<Self, String> {
+        let times = self.first_delivered_ms.iter_mut().chain(&mut self.retry_at_ms);
+        for time in times.chain(self.dead.iter_mut().map(|dead| &mut dead.at_ms)) {
+            *time = time.saturating_add(shift_ms);
+        }
+        check_error(self.error.as_deref()).map(|()| self)
+    }
+}
+
 impl Count {
     pub(crate) fn add_message(&mut self, message: &Message) {
         self.messages += 1;
@@ -306,14 +338,14 @@ impl Message {
         shift_ms: u64,
         payload_max: usize,
     ) -> Result<(StoredMessage, Progress), Fault> {
-        let (id, mut state) = (self.id, self.state);
+        let id = self.id;
         let invalid = |why: &dyn std::fmt::Display| {
             Fault::Invalid(format!("message {id} of {:?}: {why}", self.queue.as_str()).into())
         };
-        let errors = [&state.error].into_iter().chain(self.dead_letter.iter().map(|of| &of.error));
-        if errors.flatten().any(|error| !(1..=ERROR_MAX).contains(&error.len())) {
-            return Err(invalid(&format_args!("an error has 1 to {ERROR_MAX} bytes")));
-        }
+        let error = self.dead_letter.as_ref().and_then(|origin| origin.error.as_deref());
+        let state = check_error(error)
+            .and_then(|()| self.state.restored(shift_ms))
+            .map_err(|why| invalid(&why))?;
         let priority = (1..ID_MAX).contains(&id).then(|| Band::of_amqp(self.priority));
         let letter = |Origin { queue, id, reason, attempts, error }| {
             // No queue has this number. The old one may be another queue's here.
@@ -338,11 +370,6 @@ impl Message {
             tenant: self.tenant,
         };
         message::check_within(&content, payload_max).map_err(|why| invalid(&why))?;
-        let Progress { first_delivered_ms, retry_at_ms, dead, .. } = &mut state;
-        let times = first_delivered_ms.iter_mut().chain(retry_at_ms);
-        for time in times.chain(dead.iter_mut().map(|dead| &mut dead.at_ms)) {
-            *time = time.saturating_add(shift_ms);
-        }
         let mut stored = StoredMessage { seq: Seq(id), published_ms: self.published_ms, content };
         if shift_ms > 0 {
             crate::api::group::keep_first_id(&mut stored, &self.queue, false);

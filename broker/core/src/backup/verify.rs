@@ -152,6 +152,12 @@ impl Checker {
                 }
                 seen.count.add_message(message);
             }
+            Record::Unfinished(message) => {
+                let last = self.queue(&message.queue)?.last_ids.insert(Band::DEFAULT, message.id);
+                if last.unwrap_or(0) != message.after || message.id <= message.after {
+                    return Err("the id of a subscription's message is out of order");
+                }
+            }
             Record::Result(outcome) => self.queue(&outcome.queue)?.count.results += 1,
             Record::Trace(failure) => drop(self.queue(&failure.queue)?),
             Record::Schedule(saved) => drop(self.queue(&saved.queue)?),

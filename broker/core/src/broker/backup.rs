@@ -125,6 +125,25 @@ impl Broker {
         Ok((opening(catalogue, self.inner.time.wall_ms(), prefix), queues))
     }
 
+    /// Refuses a prefix that has a subscription without its topic, which has the messages.
+    pub(crate) async fn check_backup(&self, prefix: &str) -> Result<(), Fault> {
+        let catalogue = &self.inner.catalogue.lock().await.catalogue;
+        for queue in catalogue.with_prefix(prefix) {
+            if queue
+                .settings
+                .subscribed_to()
+                .is_some_and(|topic| !topic.as_str().starts_with(prefix))
+            {
+                let why = format!(
+                    "the prefix covers subscription {:?}, but not its topic",
+                    queue.name.as_str()
+                );
+                return Err(Fault::Invalid(why.into()));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn new_backup_id(&self) -> String {
         let nth = self.inner.backups.begun.fetch_add(1, Ordering::Relaxed);
         format!("{}-{}-{nth}", self.node_number().unwrap_or(0), self.inner.time.wall_ms())

@@ -106,7 +106,10 @@ impl Session {
     async fn cut(&mut self, broker: &Broker, skips_damaged: bool) -> Result<(), Failed> {
         broker.catch_up().await.map_err(failed)?;
         let mut pinned = Vec::from_iter(take(&mut self.pinned).into_values());
-        pinned.sort_by(|one, other| one.1.record.name.cmp(&other.1.record.name));
+        // A restore needs a topic before its subscriptions.
+        pinned.sort_by_cached_key(|(_, cut)| {
+            (cut.record.settings.subscription.is_some(), cut.record.name.clone())
+        });
         while !pinned.is_empty() {
             let some = pinned.drain(..bounds::backup_queues().min(pinned.len()));
             for one in join_all(some.map(|(listed, begun)| cut(broker, listed, begun))).await {

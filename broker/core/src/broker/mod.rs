@@ -35,6 +35,7 @@ mod stats;
 mod survey;
 mod throttles;
 mod tokens;
+mod topics;
 mod transfer;
 mod usage;
 mod webhook;
@@ -362,7 +363,12 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
-        self.declare_with(name, settings, if_match, None).await
+        let awaits_start = settings.subscription.is_some() && self.cluster().is_none();
+        let declared = self.declare_with(name, settings, if_match, None).await?;
+        if awaits_start {
+            self.await_start(name).await?;
+        }
+        Ok(declared)
     }
 
     /// The same for a token with a prefix.

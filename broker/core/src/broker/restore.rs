@@ -184,7 +184,8 @@ impl Broker {
         for (record, payload) in self::records(&records)? {
             match record {
                 Record::Queue(mut queue) if queue.name == *name => {
-                    queue.paused |= !resume;
+                    queue.paused |= !resume && queue.settings.topic.is_none();
+                    queue.deleted.1 = queue.deleted.1.saturating_add(shift_ms);
                     queue.held_until_ms = queue.held_until_ms.map(|at| at.saturating_add(shift_ms));
                     for text in &queue.groups {
                         let change = crate::state::groups::Change::restored(text, shift_ms);
@@ -194,6 +195,10 @@ impl Broker {
                 }
                 Record::Message(message) if message.queue == *name => {
                     batch.messages.push(message.stored(payload, shift_ms, LARGE_PAYLOAD_MAX)?)
+                }
+                Record::Unfinished(mut message) if message.queue == *name => {
+                    message.state = message.state.restored(shift_ms).map_err(invalid)?;
+                    batch.unfinished.push(*message);
                 }
                 Record::Result(saved) | Record::Trace(saved) if saved.queue == *name => {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
@@ -346,10 +351,12 @@ impl Broker {
         .await
     }
 
-    /// The queues that restores have left unfinished.
+    /// The queues that restores have left unfinished, in an order in which they can be deleted.
     pub(crate) async fn unrestored(&self) -> Result<Vec<(QueueName, u64)>, Fault> {
         let keeper = self.inner.catalogue.current().await?;
         let queues = keeper.catalogue.iter().filter(|queue| queue.settings.restoring.is_some());
-        Ok(queues.map(|queue| (queue.name.clone(), queue.revision)).collect())
+        let mut queues = Vec::from_iter(queues);
+        queues.sort_by_key(|queue| queue.settings.topic.is_some());
+        Ok(queues.into_iter().map(|queue| (queue.name.clone(), queue.revision)).collect())
     }
 }

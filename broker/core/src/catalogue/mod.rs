@@ -74,6 +74,8 @@ pub struct Catalogue {
     by_shard: BTreeMap<u8, usize>,
     /// Each name of a dead-letter queue, with the queues that have it.
     senders: BTreeSet<(String, QueueId)>,
+    /// Each name of a topic, with its subscriptions.
+    subscriptions: BTreeSet<(QueueName, QueueId)>,
     /// Of the queues that a later version gave settings which are not known here: these, as they were written.
     newer: BTreeMap<QueueId, Newer>,
     next_id: QueueId,
@@ -101,13 +103,14 @@ impl Catalogue {
             return Err(Misfit(format!("directory {} comes twice", twice.1)));
         }
         let (by_name, names, newer) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (admin, topology, by_shard, senders) = Default::default();
+        let (admin, topology, by_shard, senders, subscriptions) = Default::default();
         Ok(Self {
             format,
             by_name,
             names,
             by_shard,
             senders,
+            subscriptions,
             newer,
             next_id: QueueId(1),
             deleted: Deleted(Some(BTreeSet::new())),
@@ -185,6 +188,12 @@ impl Catalogue {
     pub(crate) fn sender_to(&self, name: &QueueName) -> Option<&QueueMeta> {
         let (to, id) = self.senders.range((name.as_str().to_owned(), QueueId(0))..).next()?;
         self.get_id(*id).filter(|_| to == name.as_str())
+    }
+
+    fn count_subscriptions(&self, topic: &QueueName) -> usize {
+        self.subscriptions
+            .range((topic.clone(), QueueId(0))..=(topic.clone(), QueueId(u64::MAX)))
+            .count()
     }
 
     pub(crate) fn len_of_shard(&self, shard: u8) -> usize {
@@ -304,6 +313,8 @@ impl Catalogue {
         let (old, shard) = (self.take(&queue.name), self.shard(queue.id));
         *self.by_shard.entry(shard).or_default() += 1;
         self.senders.extend(queue.settings.dead_letter_queue.clone().map(|to| (to, queue.id)));
+        self.subscriptions
+            .extend(queue.settings.subscribed_to().map(|topic| (topic.clone(), queue.id)));
         self.by_name.insert(queue.name.clone(), queue);
         old
     }
@@ -316,6 +327,9 @@ impl Catalogue {
         }
         if let Some(to) = queue.settings.dead_letter_queue.clone() {
             self.senders.remove(&(to, queue.id));
+        }
+        if let Some(topic) = queue.settings.subscribed_to() {
+            self.subscriptions.remove(&(topic.clone(), queue.id));
         }
         Some(queue)
     }

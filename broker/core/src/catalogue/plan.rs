@@ -1,7 +1,7 @@
 //! What a declaration and a deletion are answered, and what is to be written for them.
 
 use super::{Catalogue, QUEUES_MAX, QueueMeta, Record};
-use crate::api::{Declared, Fault, QueueId, QueueSettings};
+use crate::api::{Declared, Fault, QueueId, QueueSettings, SUBSCRIPTIONS_MAX};
 use crate::name::QueueName;
 
 impl Catalogue {
@@ -54,8 +54,16 @@ impl Catalogue {
             return Err(Fault::OtherRevision { queue: name.clone(), revision: at });
         }
         let Some(queue) = queue else {
-            return self.plan_new(self.free_id(is_wanted), name, settings, now_ms);
+            let Some(topic) = self.topic_for(settings)? else {
+                return self.plan_new(self.free_id(is_wanted), name, settings, now_ms);
+            };
+            // One task reads the topic's log for all of them.
+            let id = self.free_id(|shard| shard == self.shard(topic.id));
+            let settings = QueueSettings { data_dir: topic.settings.data_dir, ..settings.clone() };
+            return self.plan_new(id, name, &settings, now_ms);
         };
+        let settings = &mut settings.clone();
+        settings.keep_start(&queue.settings);
         // Its settings are not all known: these would take their place.
         if let Some(newer) = self.newer(queue.id) {
             return Err(Fault::NotServed(newer.why().into()));
@@ -76,6 +84,8 @@ impl Catalogue {
             ));
         }
         for (field, is_allowed) in [
+            ("topic", queue.settings.topic.is_some() == settings.topic.is_some()),
+            ("subscription", queue.settings.subscribed_to() == settings.subscribed_to()),
             ("ordering_key", queue.settings.ordering_key == settings.ordering_key),
             ("unique_key", queue.settings.may_get_unique_key(&settings.unique_key)),
         ] {
@@ -112,6 +122,26 @@ impl Catalogue {
         Ok((Declared::Created, Some(declare(id, name, settings, 1, now_ms))))
     }
 
+    /// The topic of a new subscription.
+    fn topic_for(&self, settings: &QueueSettings) -> Result<Option<&QueueMeta>, Fault> {
+        let Some(name) = settings.subscribed_to() else { return Ok(None) };
+        let why = match self.get(name) {
+            None => "does not exist",
+            Some(topic) if topic.settings.topic.is_none() => "is not a topic",
+            Some(topic) if topic.settings.restoring.is_some() && settings.restoring.is_none() => {
+                return Err(Fault::Unavailable(crate::api::RESTORING.into()));
+            }
+            Some(topic) if topic.settings.restoring != settings.restoring => {
+                "is not of this backup"
+            }
+            Some(_) if self.count_subscriptions(name) >= SUBSCRIPTIONS_MAX => {
+                &format!("has {SUBSCRIPTIONS_MAX} subscriptions, and no more are allowed")
+            }
+            topic => return Ok(topic),
+        };
+        Err(invalid(format!("subscription.topic: {:?} {why}", name.as_str())))
+    }
+
     /// The next number that belongs to a shard that is wanted.
     fn free_id(&self, is_wanted: impl Fn(u8) -> bool) -> QueueId {
         let next = self.next_id();
@@ -137,6 +167,11 @@ impl Catalogue {
             if queue.is_none() && to == first && settings.restoring.is_none() {
                 return Err(invalid(format!("dead_letter_queue: there is no queue {first:?}")));
             }
+            if to == first && queue.is_some_and(|queue| !queue.settings.is_queue()) {
+                return Err(invalid(format!(
+                    "dead_letter_queue: {first:?} is a topic or a subscription"
+                )));
+            }
             next = queue.and_then(|queue| queue.settings.dead_letter_queue.as_deref());
         }
         Ok(())
@@ -155,6 +190,9 @@ impl Catalogue {
         let queue = self.get(name).ok_or_else(|| Fault::NoQueue(name.clone()))?;
         if if_match.is_some_and(|wanted| wanted != queue.revision) {
             return Err(Fault::OtherRevision { queue: name.clone(), revision: queue.revision });
+        }
+        if self.count_subscriptions(name) > 0 {
+            return Err(Fault::HasSubscriptions(name.clone()));
         }
         Ok((queue.clone(), Record::Delete { id: queue.id, at_ms: now_ms }))
     }

@@ -18,6 +18,7 @@ impl Owner {
         let Self { shard, publishes, deliveries, .. } = self;
         let id = meta.id;
         shard.declare(meta);
+        super::load::share_log(&mut shard.state, &mut shard.queues, id);
         publishes.declare(id);
         deliveries.declare(shard, id);
         self.timetables.declare(shard, id);
@@ -45,5 +46,6 @@ impl Owner {
         observer.remove_queue(queue);
         self.timetables.remove_queue(shard, queue);
         reclaimer.remove_queue(queue);
+        self.topics.remove_queue(queue);
     }
 }

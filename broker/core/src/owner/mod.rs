@@ -23,6 +23,7 @@ mod stop;
 mod tasks;
 mod tick;
 mod timetable;
+mod topic;
 
 pub(crate) use backup::{lost, mend_events, pad_logs, salvage};
 pub(crate) use command::{
@@ -57,6 +58,7 @@ use std::time::Duration;
 use timetable::Timetables;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
+use topic::Topics;
 
 pub(crate) struct Owner {
     inbox: Inbox,
@@ -68,6 +70,7 @@ pub(crate) struct Owner {
     observer: Observer,
     reclaimer: Reclaimer,
     timetables: Timetables,
+    topics: Topics,
     /// Who waits for its end; nobody if another node takes over.
     stopped: Option<oneshot::Sender<()>>,
     /// Over the queues that may have something to free.
@@ -110,6 +113,7 @@ impl Owner {
             observer: Observer::new(Arc::clone(&inbox.tally)),
             reclaimer: Reclaimer::default(),
             timetables: Timetables::default(),
+            topics: Topics::default(),
             inbox,
             shard,
             stopped: None,

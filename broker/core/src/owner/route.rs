@@ -1,9 +1,9 @@
 //! Hands each command, and all work that has ended, to its part.
 
-use super::command::{Command, Credit, HandoffOutcome, Notes, Received, ReplyTo};
+use super::command::{Command, Credit, Deed, HandoffOutcome, Notes, Received, ReplyTo};
 use super::load::{self, Opened};
 use super::shard::{JournalDone, ReadExcerpts, Runtime};
-use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
+use super::{Owner, backup, dead, deliver, observe, publish, reclaim, topic};
 use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive};
 use crate::bounds;
 use crate::state::Queue;
@@ -20,6 +20,7 @@ pub(super) enum Done {
     Observe(observe::Done),
     Reclaim(reclaim::Done),
     Backup(Box<backup::Done>),
+    Topic(Box<topic::Done>),
     Excerpts(Box<ReadExcerpts>),
     Nothing(()),
 }
@@ -36,7 +37,8 @@ macro_rules! done_from {
 
 done_from! {
     Journal(JournalDone), Load(load::Done), Deliver(deliver::Done), Publish(publish::Done), Dead(dead::Done),
-    Observe(observe::Done), Reclaim(reclaim::Done), Backup(Box<backup::Done>), Excerpts(Box<ReadExcerpts>), Nothing(())
+    Observe(observe::Done), Reclaim(reclaim::Done), Backup(Box<backup::Done>), Topic(Box<topic::Done>),
+    Excerpts(Box<ReadExcerpts>), Nothing(())
 }
 
 impl Owner {
@@ -80,10 +82,11 @@ impl Owner {
     fn visits(&self, command: &Command) -> u64 {
         let (queue, count): (_, fn(&Queue) -> u64) = match command {
             Command::Purge(queue, ..) => (queue, |of| {
-                let Counts { ready, delayed, dead, .. } = of.counts();
+                let Counts { ready, delayed, dead, .. } = of.delivery_counts();
                 ready + delayed + dead
             }),
             Command::PurgeDead(queue, ..)
+            | Command::Replay(queue, ..)
             | Command::RemoveMoved(queue, ..)
             | Command::Redrive(queue, ..) => (queue, |of| of.counts().dead),
             Command::Waiting(queue, ..) => {
@@ -121,6 +124,19 @@ impl Owner {
             Command::Redrive(queue, ids, answer) => {
                 dead::redrive(shard, publishes, deliveries, queue, ids, answer)
             }
+            Command::Purge(queue, _, answer)
+                if shard.queues.get(&queue).is_some_and(Runtime::is_topic) =>
+            {
+                topic::purge(shard, queue, answer)
+            }
+            Command::Replay(queue, from, at, answer) => {
+                topic::replay(shard, deliveries, queue, (from, at), answer)
+            }
+            Command::One(queue, _, deed @ Deed::Cancel(..))
+                if let Err(fault) = shard.refuse_topic(queue, "cancel the message in") =>
+            {
+                deed.refuse(&fault)
+            }
             Command::Purge(queue, dead, answer) => deliveries.purge(shard, queue, dead, answer),
             Command::PurgeDead(queue, ids, answer) => {
                 dead::purge_dead(shard, queue, ids.as_deref(), Cause::Purged, answer)
@@ -156,6 +172,9 @@ impl Owner {
         answer: ReplyTo<Received>,
     ) {
         let Self { shard, publishes, deliveries, .. } = self;
+        if let Err(fault) = shard.refuse_topic(queue, "receive from") {
+            return drop(answer.send(Err(fault)));
+        }
         let too_late = declaration.as_ref().filter(|_| planted!("set_after_delivery")).cloned();
         if let (Some(declaration), None) = (&declaration, &too_late)
             && let Err(fault) = deliveries.declare_set(shard, queue, declaration)
@@ -182,7 +201,14 @@ impl Owner {
         match done {
             Done::Journal(done) => shard.journal_done(done),
             Done::Load(load::Done::Opened(queue, band, result)) => {
-                match loader.opened(shard, queue, band, *result) {
+                let opened = loader.opened(shard, queue, band, *result);
+                for subscription in
+                    Vec::from_iter(shard.subscriptions(queue).map(|(runtime, _)| runtime.meta.id))
+                {
+                    load::share_log(&mut shard.state, &mut shard.queues, subscription);
+                    shard.touch(subscription);
+                }
+                match opened {
                     Opened::Open => publishes.advance_waiting(shard, deliveries, queue),
                     Opened::Failed(fault) => publishes.refuse_waiting(queue, &fault),
                     Opened::Shrunk(fault) => return publishes.refuse_waiting(queue, &fault),
@@ -204,7 +230,12 @@ impl Owner {
             }
             Done::Observe(done) => observer.done(shard, publishes, deliveries, done),
             Done::Reclaim(done) => reclaimer.done(shard, publishes, deliveries, done),
-            Done::Backup(done) => backup::stored(shard, deliveries, *done),
+            Done::Backup(done) => backup::done(shard, deliveries, *done),
+            Done::Topic(done) => {
+                if let Some(command) = self.topics.done(shard, deliveries, *done) {
+                    self.command(command);
+                }
+            }
             Done::Excerpts(read) => {
                 if let Some(ack) = shard.excerpts_read(*read) {
                     self.perform(ack);

@@ -6,11 +6,11 @@ use super::command::{
 };
 use super::deliver::{self, FollowUp};
 use super::shard::{Damaged, Runtime};
-use super::{Owner, backup, observe, publish, reclaim};
+use super::{Owner, backup, observe, publish, reclaim, topic};
 use crate::api::{
     ActiveThrottle, Balance, Consumer, Declaration, Explained, HeldRows, Hold, HoldKeys, Ignored,
-    Paused, QueueId, QueueThrottles, QueueView, Reconcile, Running, Seq, Settled, StoredMessage,
-    Worker,
+    LogPage, Paused, Position, QueueId, QueueThrottles, QueueView, Reconcile, Replayed, Running,
+    Seq, Settled, StoredMessage, Worker,
 };
 use crate::dedup::Publisher;
 use crate::event::{BucketId, Place};
@@ -106,7 +106,15 @@ impl Command {
             Some(queue),
             tokio::sync::oneshot::channel().0,
             move |Owner { shard, deliveries, .. }, _: ReplyTo<()>| {
-                damaged.into_iter().for_each(|damaged| deliveries.end_early(shard, queue, damaged));
+                let Some(Damaged { item, headers }) = damaged else { return };
+                let subscriptions = shard
+                    .subscriptions(queue)
+                    .filter(|(runtime, state)| runtime.is_readable() && state.is_positioned());
+                for queue in
+                    Vec::from_iter(subscriptions.map(|(runtime, _)| runtime.meta.id).chain([queue]))
+                {
+                    deliveries.end_early(shard, queue, Damaged { item, headers: headers.clone() });
+                }
             },
         )
     }
@@ -178,6 +186,9 @@ impl Command {
 
     pub(crate) fn pause(queue: QueueId, is_paused: bool, answer: ReplyTo<Paused>) -> Self {
         task_of_class(Class::Bookkeeping, Some(queue), answer, move |owner, answer| {
+            if is_paused && let Err(fault) = owner.shard.refuse_topic(queue, "pause") {
+                return drop(answer.send(Err(fault)));
+            }
             let next = deliver::pause(&mut owner.shard, queue, is_paused, answer);
             owner.publishes.follow_up(&mut owner.shard, &mut owner.deliveries, next);
         })
@@ -283,6 +294,34 @@ impl Command {
     }
 }
 
+/// Topics.
+impl Command {
+    /// Answered when the start of a subscription is durable.
+    pub(crate) fn await_start(queue: QueueId, answer: ReplyTo<()>) -> Self {
+        task(Some(queue), answer, move |owner, answer| {
+            topic::start(&mut owner.shard, queue, answer)
+        })
+    }
+
+    /// It is admitted where its backlog is known.
+    pub(crate) fn replay(queue: QueueId, from: Position, answer: ReplyTo<Replayed>) -> Self {
+        task(Some(queue), answer, move |owner, answer| {
+            topic::begin_replay(&mut owner.shard, queue, from, answer);
+        })
+    }
+
+    /// The receiver ends when there may be more.
+    pub(crate) fn read_log(
+        queue: QueueId,
+        wanted: (Position, usize),
+        answer: ReplyTo<(LogPage, tokio::sync::watch::Receiver<()>)>,
+    ) -> Self {
+        task(Some(queue), answer, move |owner, answer| {
+            topic::read_log(&mut owner.shard, queue, wanted, answer);
+        })
+    }
+}
+
 /// Throttles.
 impl Command {
     /// It is admitted where it is known what it writes.
@@ -295,7 +334,9 @@ impl Command {
             if !shard.queues.contains_key(&queue) {
                 return drop(answer.send(Err(shard.no_queue(queue))));
             }
-            let declared = deliveries.declare_set(shard, queue, &declaration);
+            let declared = shard
+                .refuse_topic(queue, "declare throttles on")
+                .and_then(|()| deliveries.declare_set(shard, queue, &declaration));
             let active = shard.shared.grantor.ledger().of_queue(queue);
             shard.answer_when_durable(answer, declared.map(|()| active));
             publishes.dispatch(shard, deliveries, queue);

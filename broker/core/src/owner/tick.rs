@@ -54,6 +54,7 @@ impl Owner {
         }
         deliveries.apply_retention(shard);
         self.timetables.tick(shard);
+        self.topics.tick(shard, now);
         observer.report_events_trouble(shard, now);
         let dirty = self.freeing.next(|| shard.dirty.iter().copied().collect());
         loader.note_ends(shard, &dirty, now);

@@ -48,7 +48,11 @@ fn of_queues<'a>(
             if concern == Concern::Memory && waits.ends_in.is_some() {
                 continue;
             }
-            let Some(since_ms) = alert_since(concern, queue, now_ms) else { continue };
+            let since_ms = match &queue.summary.subscription {
+                Some(subscription) if waits.reason == "missed" => subscription.missed_ms,
+                _ => alert_since(concern, queue, now_ms),
+            };
+            let Some(since_ms) = since_ms else { continue };
             let (alike, name) = (items.entry(concern).or_default(), queue.summary.name.as_str());
             // One item stands for all queues that are not the cause.
             let name = (waits.detail != NO_MEMORY_FOR_QUEUES).then(|| name.to_owned());

@@ -71,6 +71,7 @@ impl Caller {
     /// Begins a backup of the queues whose names have this prefix. One runs at a time.
     pub async fn backup(&self, prefix: &str, skips_damaged: bool) -> Result<Backup, Error> {
         self.check_serving(Operation::Administer).await?;
+        self.broker().check_backup(prefix).await?;
         let begin =
             async { Collector::begin(self, prefix, skips_damaged).await.map_err(unavailable) };
         let (collector, opening) = self.until_ended(boxed(begin)).await?;
@@ -108,6 +109,7 @@ impl Caller {
                 queue.name
             }
             Some(Record::Message(message)) => message.queue,
+            Some(Record::Unfinished(message)) => message.queue,
             Some(Record::Result(outcome) | Record::Trace(outcome)) => outcome.queue,
             Some(Record::Schedule(saved)) => saved.queue,
             _ => return Err(Error::invalid("the body must begin with the record of a queue")),

@@ -11,9 +11,9 @@ use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redr
 use crate::api::{
     ActiveThrottle, Balance, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Found, HeldRows, HoldKeys, HoldScope,
-    Ignored, MessageView, Moved, PAYLOAD_CEILING, Paused, Purged, QueueSettings, Reconcile, RunNow,
-    Running, ScheduleDefinition, ScheduleSelection, ScheduleView, Search, Seq, Settle, Settled,
-    Settlement, StoredMessage, ThrottleView, Trace, Verb,
+    Ignored, LogPage, MessageView, Moved, PAYLOAD_CEILING, Paused, Position, Purged, QueueSettings,
+    Reconcile, Replayed, RunNow, Running, ScheduleDefinition, ScheduleSelection, ScheduleView,
+    Search, Seq, Settle, Settled, Settlement, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::{ConsumerName, QueueName};
@@ -28,7 +28,12 @@ use std::time::Duration;
 /// Whether a reply can have a large message, whose JSON would hold up all other requests.
 macro_rules! has_payloads {
     ($method:ident) => {
-        const { matches!(stringify!($method).as_bytes(), b"peek" | b"peek_dead" | b"message") }
+        const {
+            matches!(
+                stringify!($method).as_bytes(),
+                b"peek" | b"read_log" | b"peek_dead" | b"message"
+            )
+        }
     };
 }
 
@@ -114,7 +119,7 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Declares a queue, and returns its settings. `named` are the settings that the client has given.
+    /// Declares a queue, and returns its settings. `named` are the settings that the client has given, with inner ones as in `topic/retention_ms`.
     Declare, Write, Queue: pub fn declare(settings: QueueSettings, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
     /// Changes a queue's settings by a JSON merge patch, and returns them.
     ManageQueue, Write, Queue: pub fn change(patch: Value, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
@@ -130,6 +135,12 @@ calls! {
     ManageQueue, Write, Queue: pub fn pause(is_paused: bool) -> Paused => pause;
     /// Delivers the missing messages of a queue again, or releases them.
     ManageQueue, Write, Queue: pub fn reconcile(action: Reconcile) -> Balance => reconcile;
+    /// A part of [`Caller::declare`].
+    Declare, Read, Queue: pub(super) fn await_start() -> () => await_start;
+    /// Makes all messages from a position on new for a paused subscription. It needs the right `consume` too.
+    ManageQueue, Write, Queue: pub fn replay(from: Position) -> Replayed;
+    /// Messages of a topic from a position on. Waits at most so long for the first.
+    Consume, Wait, Queue: pub fn read_log(from: Position, wait: Duration, max: usize) -> Charged<LogPage>;
     /// Why publishers and receivers wait.
     ShowQueues, Read, Queue: pub fn explain() -> Explained;
     /// Who received lately.

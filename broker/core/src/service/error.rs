@@ -173,6 +173,7 @@ fn details(fault: &Fault) -> Option<Value> {
         Fault::OwnGroup { id, is_complete } => {
             json!({ "group": "other_size", "id": id.to_string(), "complete": is_complete })
         }
+        Fault::MessagesDeleted(first) => json!({ "first_id": first.to_string() }),
         Fault::KeyReused(seq) => json!({ "id": seq.to_string() }),
         Fault::LargerThanReady { queue, len, max } => {
             json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_ready_bytes" })
@@ -182,6 +183,7 @@ fn details(fault: &Fault) -> Option<Value> {
         }
         Fault::PayloadTooLarge { len, max }
         | Fault::HeadersTooLarge { len, max }
+        | Fault::LargerThanTopic { len, max }
         | Fault::LargerThanDisk { len, max } => {
             json!({ "bytes": len, "max": max })
         }

@@ -49,6 +49,7 @@ mod sizes;
 mod subscribe;
 mod subscriptions;
 mod throttles;
+mod topics;
 mod tries;
 mod webhook;
 

@@ -77,6 +77,10 @@ impl Local<'_> {
         view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
+        view.subscriptions.retain(|subscription| self.grant.covers(subscription.name.as_str()));
+        view.subscriptions
+            .iter_mut()
+            .for_each(|subscription| self.caller.conceal_trouble(subscription));
         if !super::rights::sees_stored_sizes(self.grant) {
             view.bytes_on_disk = view.bytes;
         }
@@ -119,6 +123,12 @@ impl Local<'_> {
                 "changing dead_letter_queue needs a token with the right publish",
             ));
         }
+        if let Some(topic) = settings.subscribed_to()
+            && let Err(error) = self.check_reads(topic.as_str())
+            && self.view_if_any().await?.is_none()
+        {
+            return Err(error);
+        }
         for throttle in settings.throttles.iter().filter(|of| !self.grant.covers(&of.name)) {
             let view = self.view_if_any().await?;
             if view.is_none_or(|view| !view.settings.throttles.contains(throttle)) {
@@ -152,6 +162,23 @@ impl Local<'_> {
     }
 
     pub(super) async fn declare(
+        &self,
+        asked: QueueSettings,
+        named: Vec<String>,
+        wanted: Option<IfMatch>,
+    ) -> Declaration {
+        let (settings, declared) = self.store_declaration(asked, named, wanted).await?;
+        if settings.subscription.is_some() {
+            // It is declared, so no error may say that nothing was done.
+            self.caller
+                .await_start(self.name)
+                .await
+                .map_err(|error| Fault::Unknown(error.message.into()))?;
+        }
+        Ok((settings, declared))
+    }
+
+    async fn store_declaration(
         &self,
         mut asked: QueueSettings,
         named: Vec<String>,

@@ -24,6 +24,14 @@ const FIRST: [&str; 14] = [
     "dead_letter_queue",
 ];
 
+/// The same for the fields of two settings. So a service can declare a topic without knowing its retention.
+const INNER: [&str; 4] = [
+    "topic/retention_ms",
+    "topic/retention_bytes",
+    "topic/when_disk_low",
+    "subscription/when_behind",
+];
+
 /// A setting that is not as it was asked for.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Difference {
@@ -60,8 +68,9 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
     // Merged as a whole: a setting that is an object one day is merged, too.
     let mut merged = Value::Object(std::mem::take(&mut all));
     merge_patch::merge(&mut merged, patch);
-    let settings: QueueSettings =
+    let mut settings: QueueSettings =
         serde_json::from_value(merged).map_err(|error| Error::invalid(error.to_string()))?;
+    settings.keep_start(now);
     settings.check().map_err(|error| Error::invalid(error.to_string()))?;
     Ok(settings)
 }
@@ -69,6 +78,7 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
 /// The newer settings that a declaration leaves out.
 pub(super) fn left_out(named: &[String]) -> Vec<String> {
     let all = QueueSettings::default().all_fields().into_iter().map(|(name, _)| name);
+    let all = all.chain(INNER.map(str::to_owned));
     all.filter(|name| !FIRST.contains(&name.as_str()) && !named.contains(name)).collect()
 }
 
@@ -78,13 +88,16 @@ pub(super) fn keeping(
     now: &QueueSettings,
     kept: &[String],
 ) -> Result<QueueSettings, Error> {
-    let (mut all, now) = (asked.all_fields(), now.all_fields());
-    for name in kept {
-        if let Some(value) = now.get(name) {
-            all.insert(name.clone(), value.clone());
+    let (mut all, old) = (Value::from(asked.all_fields()), Value::from(now.all_fields()));
+    for path in kept.iter().map(|name| format!("/{name}")) {
+        if let Some((to, value)) = all.pointer_mut(&path).zip(old.pointer(&path)) {
+            to.clone_from(value);
         }
     }
-    serde_json::from_value(Value::Object(all)).map_err(|error| Error::invalid(error.to_string()))
+    let mut settings: QueueSettings =
+        serde_json::from_value(all).map_err(|error| Error::invalid(error.to_string()))?;
+    settings.keep_start(now);
+    Ok(settings)
 }
 
 /// What a queue has otherwise than it was asked for.

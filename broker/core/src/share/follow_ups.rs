@@ -18,10 +18,14 @@ pub(crate) struct JobRoom {
     for_steady: u64,
     /// New work is refused.
     pub(crate) is_hard: bool,
+    /// The free bytes above level hard, from level soft on. A larger topic stops growing.
+    #[serde(default)]
+    pub(crate) for_topics: Option<u64>,
 }
 
 impl JobRoom {
-    pub(crate) const NONE: Self = Self { for_all: 0, for_steady: 0, is_hard: true };
+    pub(crate) const NONE: Self =
+        Self { for_all: 0, for_steady: 0, is_hard: true, for_topics: Some(0) };
 
     /// None at level reserve.
     pub(crate) fn on(node: &Node) -> Option<Self> {
@@ -29,7 +33,9 @@ impl JobRoom {
         let disk = pressure.disks.first().filter(|disk| disk.level < Level::Reserve)?;
         let free = if pressure.memory.level < Level::Hard { disk.free } else { 0 };
         let room = Self::between(free, disk.thresholds.hard, disk.thresholds.reserve);
-        Some(Self { is_hard: disk.level == Level::Hard, ..room })
+        let for_topics =
+            (disk.level > Level::Ok).then(|| disk.free.saturating_sub(disk.thresholds.hard));
+        Some(Self { is_hard: disk.level == Level::Hard, for_topics, ..room })
     }
 
     const fn between(free: u64, hard: u64, reserve: u64) -> Self {
@@ -38,6 +44,7 @@ impl JobRoom {
             for_all: left.saturating_sub(gap / 2),
             for_steady: left.saturating_sub(gap / 4),
             is_hard: false,
+            for_topics: None,
         }
     }
 
@@ -52,6 +59,7 @@ impl JobRoom {
             for_all: self.for_all.min(other.for_all),
             for_steady: self.for_steady.min(other.for_steady),
             is_hard: self.is_hard || other.is_hard,
+            for_topics: self.for_topics.into_iter().chain(other.for_topics).min(),
         }
     }
 

@@ -31,9 +31,9 @@ impl Queue {
         self.heads().map(|(_, band)| band.expires()).fold(again, u64::min)
     }
 
-    /// The bands whose first message is the next. Of the others none is looked at before its turn.
+    /// The bands whose first message is the next. Of the others none is looked at before its turn, and a topic has no times to live.
     fn heads(&self) -> impl Iterator<Item = (Band, &BandState)> {
-        self.bands().filter(|(band, _)| band.turn() == Turn::Arrival)
+        self.bands().filter(|(band, _)| band.turn() == Turn::Arrival && self.settings.is_queue())
     }
 
     /// When anything is to happen by time alone, in the boot clock's milliseconds.

@@ -131,6 +131,8 @@ pub struct Queue {
     pub(super) pacing: Option<Box<Pacing>>,
     pub(super) groups: Option<Box<super::groups::Groups>>,
     pub(super) held_keys: super::held_keys::HeldKeys,
+    /// Of a topic or a subscription, from its first move on.
+    pub(super) position: Option<Box<super::position::Record>>,
     /// Empty unless the broker has a retention.
     pub(super) seen: BTreeMap<Place, Seen>,
     /// Only of deliveries that are cancelled, or have reported progress.
@@ -217,6 +219,11 @@ impl Queue {
             redelivered: self.index.redelivered,
             dead: self.dead_count(),
         }
+    }
+
+    /// The same as users see them. No message of a topic is ready for delivery.
+    pub(crate) fn delivery_counts(&self) -> Counts {
+        if self.settings.topic.is_some() { Counts::default() } else { self.counts() }
     }
 
     /// Bytes of all messages that it holds, the dead ones too.

@@ -1,6 +1,7 @@
 //! A shard from its event log.
 
 use super::balance::{self, Reconciled};
+use super::position::{self, Positioned};
 use super::{Frame, Shard, groups, held_keys, pages};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::wire::Reader;
@@ -41,6 +42,7 @@ enum Step {
     Groups(QueueId, groups::Change),
     Pages(QueueId, pages::Change),
     Reconciled(QueueId, Reconciled),
+    Positioned(QueueId, Positioned),
     HeldKeys(QueueId, held_keys::Change),
     Erased(Vec<Erasure>),
 }
@@ -54,6 +56,11 @@ impl Step {
             Self::HeldKeys(queue, change) => {
                 if let Some(mut queue) = shard.queue_mut(*queue) {
                     queue.change_held_keys(change);
+                }
+            }
+            Self::Positioned(queue, event) => {
+                if let Some(mut queue) = shard.queue_mut(*queue) {
+                    queue.reposition(event);
                 }
             }
             Self::Erased(erasures) => shard.add_erasures(erasures),
@@ -111,6 +118,11 @@ impl Replay {
                 if let Ok(event) = Reconciled::decode(Reader::new(rest)) =>
             {
                 self.step(Step::Reconciled(queue, event));
+            }
+            Entry::Newer { kind: position::KIND, queue, ref rest }
+                if let Some(event) = Positioned::decode(Reader::new(rest)) =>
+            {
+                self.step(Step::Positioned(queue, event));
             }
             Entry::Newer { kind: held_keys::KIND, queue, ref rest }
                 if let Ok(change) = held_keys::Change::decode(Reader::new(rest)) =>

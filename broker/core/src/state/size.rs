@@ -39,6 +39,12 @@ pub(crate) fn growth(old: &QueueSettings, new: &QueueSettings) -> u64 {
     (ENTRY + MORE) * larger_entries(new).saturating_sub(larger_entries(old))
 }
 
+/// What a new backlog of so many messages can add to snapshots.
+pub(crate) fn backlog_growth(settings: &QueueSettings, messages: u64) -> u64 {
+    let larger = larger_entries(settings);
+    ENTRY * messages.min(larger + RETRIES_RESERVED) + MORE * messages.min(larger)
+}
+
 impl Queue {
     /// Sessions mostly declare the same ones.
     fn keyed_throttles(&self) -> u64 {
@@ -54,7 +60,7 @@ impl Queue {
     fn snapshot_size(&self, bucket: u64) -> (u64, u64) {
         let (index, entries) = (&self.index, self.tracked.len() as u64);
         let now = QUEUE * (1 + self.bands.len() as u64)
-            + BALANCE * u64::from(!self.bands.is_empty())
+            + BALANCE * (u64::from(!self.bands.is_empty()) + u64::from(self.is_positioned()))
             + ENTRY * entries
             + super::held_keys::KEY_STORED * self.held_keys.len() as u64
             + PAGE * self.pages.len() as u64
@@ -62,6 +68,8 @@ impl Queue {
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
         let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);
+        // A topic delivers nothing.
+        let fresh = if self.settings.topic.is_some() { 0 } else { fresh };
         let larger = larger_entries(&self.settings);
         let coming = fresh.min(larger.saturating_add(RETRIES_RESERVED));
         // Each message may have a key of its own, whose bucket outlives it.
@@ -89,7 +97,9 @@ impl Shard {
     /// About the bytes of a snapshot and of one record for each unfinished message.
     #[must_use]
     pub fn needed_bytes(&self) -> u64 {
-        let records = self.queues.values().map(|queue| {
+        // A topic's log has the messages of its subscriptions.
+        let with_logs = self.queues.values().filter(|queue| queue.settings.subscription.is_none());
+        let records = with_logs.map(|queue| {
             let fresh = queue.bands.values().map(super::BandState::fresh);
             let count = fresh
                 .chain([queue.pages.count])

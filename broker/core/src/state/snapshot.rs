@@ -5,7 +5,7 @@ use super::offsets::Bits;
 use super::queue::{BandState, Finished, How, Queue};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
-use super::{Frame, Shard, balance, groups, pages, retention};
+use super::{Frame, Shard, balance, groups, pages, position, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::bounds;
 use crate::event::codec::{self, band, reason, reason_code};
@@ -185,6 +185,9 @@ impl Shard {
             }
             if let Some(body) = queue.ledger_snapshot().filter(|_| self.stores_balances) {
                 to.put_more(balance::KIND, *id, body);
+            }
+            if let Some(record) = &queue.position {
+                to.put_more(position::KIND, *id, record.encode());
             }
             if self.with_parts.contains(id) {
                 to.put_more(super::HAS_PARTS, *id, Vec::new());
@@ -417,6 +420,11 @@ impl<'a> Load<'a> {
                     if kind == super::held_keys::KIND {
                         let change = super::held_keys::Change::decode(body)?;
                         self.queue(&from)?.change_held_keys(&change);
+                        continue;
+                    }
+                    if kind == position::KIND {
+                        self.queue(&from)?.position =
+                            Some(Box::new(position::Record::decode(body)?));
                         continue;
                     }
                     if kind == pages::KIND {

@@ -39,6 +39,12 @@ impl Unfinished {
         self.cursors.get(&band).copied().unwrap_or_default()
     }
 
+    /// No message from here on was taken.
+    pub(crate) fn taken_to(&self, band: Band) -> Offset {
+        let last = self.taken.get(&band).and_then(Offsets::last);
+        last.map_or(Offset::ZERO, |last| last.plus(1)).max(self.cursor(band))
+    }
+
     /// Of a message from the cursor on.
     pub(crate) fn is_finished(&self, place: Place) -> bool {
         self.taken.get(&place.band).is_some_and(|taken| taken.contains(place.offset))

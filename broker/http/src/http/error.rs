@@ -53,7 +53,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 37] = [
+    pub(super) const ALL: [Self; 40] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -74,6 +74,9 @@ impl Code {
         Self::Fault(FaultKind::NoMessage),
         Self::Fault(FaultKind::MessageInFlight),
         Self::Fault(FaultKind::NotEmpty),
+        Self::Fault(FaultKind::HasSubscriptions),
+        Self::Fault(FaultKind::SubscriptionActive),
+        Self::Fault(FaultKind::MessagesDeleted),
         Self::NotFound,
         Self::MethodNotAllowed,
         Self::BadHost,
@@ -153,6 +156,13 @@ impl Code {
                 }
                 FaultKind::MessageInFlight => "The message is in flight. Nothing was done.",
                 FaultKind::NotEmpty => "The queue holds messages. Nothing was done.",
+                FaultKind::HasSubscriptions => "The topic has subscriptions. Nothing was done.",
+                FaultKind::SubscriptionActive => {
+                    "The subscription is not paused, or has messages in flight. Nothing was done."
+                }
+                FaultKind::MessagesDeleted => {
+                    "Messages from that position on are deleted. The topic has all from `details.first_id` on."
+                }
                 FaultKind::OtherSettings => {
                     "The queue has other settings, which `details.differs` names. `PATCH` changes them."
                 }
@@ -234,9 +244,12 @@ const fn status(kind: FaultKind) -> u16 {
         FaultKind::NoQueue | FaultKind::NoMessage | FaultKind::NoThrottle => 404,
         FaultKind::MessageInFlight
         | FaultKind::NotEmpty
+        | FaultKind::HasSubscriptions
+        | FaultKind::SubscriptionActive
         | FaultKind::OtherSettings
         | FaultKind::KeyReused
         | FaultKind::ThrottleConflict => 409,
+        FaultKind::MessagesDeleted => 410,
         FaultKind::OtherRevision => 412,
         FaultKind::PayloadTooLarge => 413,
         FaultKind::Limited

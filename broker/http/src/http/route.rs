@@ -11,6 +11,7 @@ mod jobs;
 mod schedules;
 mod search;
 mod table;
+mod topics;
 mod webhook;
 
 use super::error::Code;

@@ -2,8 +2,8 @@
 
 use super::{Store, Unchanged};
 use crate::api::{
-    Counts, Declared, Deleted, Fault, Feature, Ignored, QueueId, QueueSettings, QueueThrottle,
-    RESTORING,
+    Counts, Declared, Deleted, Fault, Feature, Ignored, Position, QueueId, QueueSettings,
+    QueueThrottle, RESTORING,
 };
 use crate::audit::{Action, counted};
 use crate::broker::owners::{Told, answered, ask, tell};
@@ -99,6 +99,12 @@ impl Store {
     ) -> Result<Declared, Unchanged> {
         self.check_script(&name, &settings).await?;
         let mut keeper = self.current().await?;
+        if let Some(cluster) = self.cluster().filter(|_| !settings.is_queue())
+            && !cluster.has(Feature::Topics).await
+        {
+            let why = "a topic can be declared only when all nodes of the cluster are upgraded";
+            return Err(Fault::Invalid(why.into()).into());
+        }
         let now = self.time.wall_ms();
         let catalogue = &keeper.catalogue;
         let is_restoring = catalogue.get(&name).is_some_and(|of| of.settings.restoring.is_some());
@@ -154,8 +160,15 @@ impl Store {
             let bytes = (QUEUE + LOG + of_settings(&settings)).saturating_sub(old);
             self.check_memory(&name, bytes, tenant.is_some())?;
         }
-        if let (Some(account), Some(old)) = (&keeper.account, keeper.catalogue.get(&name)) {
-            account.admit_growth(crate::state::growth(&old.settings, &settings))?;
+        if let Some(account) = &keeper.account {
+            account.admit_growth(match (keeper.catalogue.get(&name), &settings.subscription) {
+                (Some(old), _) => crate::state::growth(&old.settings, &settings),
+                // Only its shard knows how large its backlog is.
+                (None, Some(new)) if new.start != Position::Latest => {
+                    crate::state::backlog_growth(&settings, u64::MAX)
+                }
+                (None, _) => 0,
+            })?;
         }
         if let Record::Declare { id, .. } = &record {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;

@@ -54,7 +54,10 @@ impl Store {
             let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
             deleted.for_each(|queue| drop(self.unlist(queue)));
             let changed = |queue: &&QueueMeta| old.get(&queue.name) != Some(queue);
-            catalogue.iter().filter(changed).for_each(|queue| drop(self.enlist(queue)));
+            // An owner must know a topic before its subscriptions.
+            let mut changed = Vec::from_iter(catalogue.iter().filter(changed));
+            changed.sort_by_key(|queue| queue.id);
+            changed.into_iter().for_each(|queue| drop(self.enlist(queue)));
             self.follow_admin(old.admin(), catalogue.admin());
             (agreed.next, *since) = (new.end(), 0);
             return Ok(());

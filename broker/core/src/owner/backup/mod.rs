@@ -3,8 +3,9 @@
 mod restore;
 mod salvage;
 mod save;
+mod topic;
 
-pub(super) use restore::{Done, store, stored};
+pub(super) use restore::{Done, done, store};
 pub(crate) use salvage::{lost, mend_events, pad_logs, salvage};
 pub(super) use save::{cut, open, pin};
 

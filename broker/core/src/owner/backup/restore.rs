@@ -2,7 +2,7 @@
 //!
 //! Nothing else writes to such a queue, so the nth message of a band has offset n. That makes every batch safe to repeat.
 
-use super::Sink;
+use super::{Sink, topic};
 use crate::api::{Band, Fault, ID_GAP, QueueId, SCHEDULE_HEADER, Seq, StoredMessage, Turn};
 use crate::backup::Scheduled;
 use crate::dedup::{DedupEntry, Digests};
@@ -21,9 +21,25 @@ use plimsoll::permit::Decision;
 use plimsoll::{Offset, Record, WriteClass};
 use std::sync::Arc;
 
+/// What this part's work gives.
+#[derive(Debug)]
+pub(crate) enum Done {
+    Appended(Appended),
+    Located(QueueId, Batch, Result<topic::Located, Fault>, ReplyTo<bool>),
+}
+
+pub(crate) fn done(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, done: Done) {
+    match done {
+        Done::Appended(appended) => stored(shard, deliveries, appended),
+        Done::Located(queue, batch, found, answer) => {
+            topic::located(shard, deliveries, (queue, batch), found, answer)
+        }
+    }
+}
+
 /// A batch whose messages are in their log, or not.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct Appended {
     queue: QueueId,
     band: Band,
     batch: Batch,
@@ -61,6 +77,16 @@ pub(crate) fn store(
     if let Err(fault) = shard.admit(Class::NewWork, 1 + schedules.chain(groups).sum::<u64>()) {
         return drop(answer.send(Err(fault)));
     }
+    if let Some(runtime) = shard.queues.get(&queue)
+        && let Err(fault) = batch
+            .messages
+            .iter()
+            .try_for_each(|(stored, _)| runtime.meta.settings.check_publish(&stored.content))
+    {
+        return drop(answer.send(Err(fault)));
+    } else if !batch.unfinished.is_empty() {
+        return topic::locate(shard, queue, batch, answer);
+    }
     let Some(band) = batch.messages.first().map(|(first, _)| first.content.band()) else {
         return finish(shard, deliveries, queue, batch, answer);
     };
@@ -86,7 +112,8 @@ pub(crate) fn store(
     shard.lane(queue, band).into_iter().for_each(|lane| lane.busy = true);
     shard.spawn(async move {
         let result = append(&shared, (log, writer), digests, &batch, (end, total)).await;
-        Box::new(Done { queue, band, batch, result: result.map(|total| (end, total)), answer })
+        let result = result.map(|total| (end, total));
+        Box::new(Done::Appended(Appended { queue, band, batch, result, answer }))
     });
 }
 
@@ -169,8 +196,8 @@ fn open_log(
 }
 
 /// Counts the messages of a batch, and gives them their states.
-pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, done: Done) {
-    let Done { queue, band, mut batch, result, answer } = done;
+fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, done: Appended) {
+    let Appended { queue, band, mut batch, result, answer } = done;
     let (is_running, now) = (shard.mode == Mode::Running, shard.time.stamp());
     let Some(lane) = shard.lane(queue, band) else {
         return drop(answer.send(Err(shard.no_queue(queue))));
@@ -185,6 +212,7 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
     if let Some(mut state) = shard.state.queue_mut(queue) {
         state.confirmed(band, end, total, Seq(1));
     }
+    topic::stored(shard, queue, batch.first, &batch.messages);
     let (mut events, mut waits) = (Vec::new(), Vec::new());
     for (offset, (stored, progress)) in (batch.first..).zip(std::mem::take(&mut batch.messages)) {
         let place = Place { band, offset: Offset(offset) };
@@ -204,12 +232,7 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
         waits.extend((band.turn() == Turn::Due).then_some((place, due_ms, bytes)));
     }
     let has_events = !events.is_empty();
-    if has_events {
-        let order = |is| Event::Throttle { queue, change: ThrottleEvent::OutOfOrder(is) };
-        for event in [order(true)].into_iter().chain(events).chain([order(false)]) {
-            shard.write_event(event, now.into(), None);
-        }
-    }
+    write_states(shard, queue, events);
     if let Some(mut state) = shard.state.queue_mut(queue) {
         if has_events && band.turn() == Turn::Due {
             state.tidy_due();
@@ -217,6 +240,17 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
         waits.into_iter().for_each(|(place, due_ms, bytes)| state.wait(place, due_ms, bytes));
     }
     finish(shard, deliveries, queue, batch, answer);
+}
+
+/// Writes the events of [`plan_restore`].
+pub(super) fn write_states(shard: &mut Shard<impl Sink>, queue: QueueId, events: Vec<Event>) {
+    if !events.is_empty() {
+        let order = |is| Event::Throttle { queue, change: ThrottleEvent::OutOfOrder(is) };
+        let frame = shard.frame();
+        for event in [order(true)].into_iter().chain(events).chain([order(false)]) {
+            shard.write_event(event, frame, None);
+        }
+    }
 }
 
 /// If this is the last message of a schedule, that must know where it is now.
@@ -237,7 +271,7 @@ fn place_last_run(
 }
 
 /// Stores what a batch has beside messages, and answers when all is durable.
-fn finish(
+pub(super) fn finish(
     shard: &mut Shard<impl Sink>,
     deliveries: &mut Deliveries,
     queue: QueueId,
@@ -251,6 +285,7 @@ fn finish(
     }
     batch.groups.iter().for_each(|change| shard.change_groups(queue, change));
     if let Some(saved) = &batch.queue {
+        topic::begin(shard, queue, saved);
         // Also above the ids that an earlier restore of this backup has led to. No queue takes a million messages a second.
         let least =
             saved.next_id.saturating_add(ID_GAP).max(shard.time.wall_ms().saturating_mul(1_000));

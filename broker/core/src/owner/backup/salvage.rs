@@ -50,7 +50,9 @@ pub(crate) fn mend_events(copy: &SalvagedCopy, shard: u8) -> Result<bool, String
 /// Makes each log as long as the events say that it was. A load refuses a whole queue for a shorter one.
 pub(crate) fn pad_logs(copy: &SalvagedCopy, shard: u8, loaded: &LoadedShard) -> Result<(), String> {
     for (id, queue) in loaded.state().queues() {
-        let bands = queue.bands().map(|(band, _)| (logs::queue(id, band), queue.taken_to(band)));
+        let bands = queue
+            .bands()
+            .map(|(band, _)| (logs::queue(loaded.log_owner(id), band), queue.taken_to(band)));
         let side = queue.side_last().map(|last| (logs::side(shard), last.plus(1)));
         for (name, end) in bands.chain(side) {
             let lost = open(copy, &name).map_or(0, |log| log.durable().0)..end.0;
@@ -110,6 +112,7 @@ pub(crate) fn lost(meta: &QueueMeta, why: String) -> (QueueId, Saved) {
         next_id: 1,
         bytes: 0,
         groups: Vec::new(),
+        deleted: (0, 0),
     };
     let ((unfinished, at_ms, schedules, bands, side_floor, results), damage) =
         (Default::default(), Some(why));

@@ -2,14 +2,14 @@
 
 use super::Sink;
 use crate::api::{Band, DeadReason, Fault, QueueId, Seq, StoredMessage};
-use crate::backup::{self, Message, Record};
+use crate::backup::{self, Message, Progress, Record};
 use crate::bounds;
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
 use crate::message::{self, BadMessage, Reference};
 use crate::outcome::Entry;
 use crate::owner::command::{Bookmark, Cut, Pin, Records, Saved, elsewhere, stopping};
-use crate::owner::shard::{Runtime, Shard, Sources, Wanted, read_places};
+use crate::owner::shard::{Runtime, Shard, Sources, Wanted, first_from, read_places};
 use crate::state::{self, Known, Queue};
 use bytes::Bytes;
 use plimsoll::Offset;
@@ -39,10 +39,11 @@ pub(super) fn begin_cut(
         paused: state.paused(),
         held_until_ms: (held_ms > 0).then_some(now.wall_ms + held_ms),
         next_id: 0,
-        bytes: state.bytes(),
+        bytes: if runtime.is_subscription() { 0 } else { state.bytes() },
         groups: state.saved_groups(now.wall_ms),
+        deleted: (0, 0),
     };
-    Cut {
+    let mut cut = Cut {
         unfinished: shard.unfinished(state),
         pages: state.pages().closed().cloned().collect(),
         at_ms: now.wall_ms,
@@ -52,7 +53,11 @@ pub(super) fn begin_cut(
         results: results.into_iter().map(|of| (of.saved(&record.name), of.result)).collect(),
         record,
         damage: None,
+    };
+    if runtime.is_topic() {
+        super::topic::add_held(&mut cut, shard, state, &runtime.subscriptions);
     }
+    cut
 }
 
 pub(super) fn end_cut(mut cut: Cut, (state, runtime): (&state::Shard, &Runtime), next: Seq) -> Cut {
@@ -62,7 +67,9 @@ pub(super) fn end_cut(mut cut: Cut, (state, runtime): (&state::Shard, &Runtime),
     let floors = std::mem::take(&mut cut.bands);
     for (band, log) in runtime.open_logs().into_iter().rev().filter(|_| is_served) {
         let floor = floors.iter().find(|(of, _)| *of == band).map_or(0, |(_, of)| of.start);
-        cut.bands.push((band, floor.max(log.head().0)..log.durable().0));
+        let end =
+            if runtime.is_subscription() { cut.unfinished.taken_to(band) } else { log.durable() };
+        cut.bands.push((band, floor.max(log.head().0)..end.0));
     }
     for (name, schedule) in
         state.timetable(runtime.meta.id).into_iter().flat_map(|of| &of.schedules)
@@ -146,10 +153,21 @@ impl Output<'_> {
             let waited_ms = self.cut.at_ms.saturating_sub(stored.published_ms).max(1);
             stored.content.delay_ms = stored.content.delay_ms.min(waited_ms);
         }
-        let state = known.map(|of| of.progress.clone()).unwrap_or_default();
+        let own = known.filter(|_| self.cut.record.settings.topic.is_none());
+        let state = own.map(|known| known.progress.clone()).unwrap_or_default();
+        if self.cut.record.settings.subscription.is_some() {
+            return self.put_unfinished(stored.seq.0, state);
+        }
         let message = Message::new(self.cut.record.name.clone(), stored, state);
         self.at.count.add_message(&message);
         backup::put(self.bytes, &Record::Message(Box::new(message)), payload);
+    }
+
+    fn put_unfinished(&mut self, id: u64, state: Progress) {
+        let (queue, after) =
+            (self.cut.record.name.clone(), std::mem::replace(&mut self.at.last_id, id));
+        let record = backup::Unfinished { queue, after, id, state };
+        backup::put(self.bytes, &Record::Unfinished(Box::new(record)), &[]);
     }
 
     fn note_lost(&mut self, place: Place, seq: Seq) {
@@ -220,6 +238,18 @@ impl Logs {
             true => self.read_known(Place { band, offset: Offset(cursor.min(to)) }, out),
             false => self.read_log(Place { band, offset: Offset(end.min(to)) }, out),
         }
+    }
+
+    /// Ends a subscription's records with the first message of its backlog.
+    fn put_backlog(&self, from: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
+        let (Some(log), mut unread) = (self.sources.log(from.band), None) else { return Ok(()) };
+        let first = first_from(log, from.offset..log.durable(), &mut unread)?;
+        unread.map_or(Ok(()), Err)?;
+        out.put_unfinished(
+            first.map_or(backup::ID_MAX, |first| first.last_id),
+            Progress::default(),
+        );
+        Ok(())
     }
 
     /// The next messages before the cursor, each from where it is.
@@ -295,8 +325,13 @@ impl Records for Logs {
                 backup::put(out.bytes, schedule, &[]);
                 out.at.schedules += 1;
             } else if let Some((band, range)) = cut.bands.get(out.at.bands).cloned() {
-                let read = self.read_lane(band, range.end, &mut out);
+                let mut read = self.read_lane(band, range.end, &mut out);
                 if out.at.position >= range.end {
+                    if cut.record.settings.subscription.is_some() {
+                        read = read.and_then(|()| {
+                            self.put_backlog(Place { band, offset: Offset(range.end) }, &mut out)
+                        });
+                    }
                     (out.at.bands, out.at.position) = (out.at.bands + 1, 0);
                 }
                 match read {

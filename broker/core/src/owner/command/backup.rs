@@ -89,6 +89,7 @@ impl Cut {
     /// Whether its own record is all that it has.
     pub(crate) fn is_empty(&self) -> bool {
         self.bands.iter().all(|(_, range)| range.is_empty())
+            && self.record.settings.subscription.is_none()
             && self.unfinished.known.is_empty()
             && self.pages.is_empty()
             && self.schedules.is_empty()
@@ -103,6 +104,9 @@ pub(crate) struct Bookmark {
     pub(in crate::owner) bands: usize,
     /// In the next band.
     pub(in crate::owner) position: u64,
+    /// The id in the last record of a subscription.
+    #[serde(default)]
+    pub(in crate::owner) last_id: u64,
     pub(in crate::owner) results: usize,
     pub(crate) count: Count,
     /// Why some of its messages are missing.
@@ -135,6 +139,7 @@ pub(crate) struct Batch {
     /// How many messages of their band come before these.
     pub(crate) first: u64,
     pub(crate) messages: Vec<(StoredMessage, Progress)>,
+    pub(crate) unfinished: Vec<backup::Unfinished>,
     pub(crate) results: Vec<Entry>,
     pub(crate) schedules: Vec<backup::Scheduled>,
     pub(crate) groups: Vec<crate::state::groups::Change>,

@@ -17,6 +17,7 @@ impl Command {
             Self::Publish(..)
             | Self::Receive(..)
             | Self::Transfer(..)
+            | Self::Replay(..)
             | Self::Schedule(_, ScheduleCommand::Set(..)) => Class::FreesSpace,
             // A delivery ends only once, and no new ones begin.
             Self::Settle(..)

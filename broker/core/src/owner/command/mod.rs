@@ -27,11 +27,13 @@ pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
     Cancelled, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions, Fault, FoundState,
-    MessageView, Moved, NewMessage, PublishAnswer, Purged, QueueId, Receive, Seq, Settled, Verb,
+    MessageView, Moved, NewMessage, PublishAnswer, Purged, QueueId, Receive, Replayed, Seq,
+    Settled, Verb,
 };
 use crate::catalogue::QueueMeta;
 use crate::event::Place;
 use crate::reserve::Class;
+use crate::state::position::Boundary;
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -63,6 +65,8 @@ pub(crate) enum Command {
     /// The same for those that have moved to other queues, which is no purge to tell of.
     RemoveMoved(QueueId, Vec<Seq>, ReplyTo<Purged>),
     One(QueueId, Seq, Deed),
+    /// A replay whose position was found.
+    Replay(QueueId, crate::api::Position, Boundary, ReplyTo<Replayed>),
     Transfer(QueueId, Step),
     Waiting(QueueId, Select, ReplyTo<Vec<Waiting>>),
     Schedule(QueueId, ScheduleCommand),
@@ -117,6 +121,7 @@ impl Command {
             | Self::PurgeDead(queue, ..)
             | Self::RemoveMoved(queue, ..)
             | Self::One(queue, ..)
+            | Self::Replay(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
             Self::Task(task) => task.queue,
         }
@@ -144,6 +149,7 @@ impl Command {
             | Self::PurgeDead(.., answer)
             | Self::RemoveMoved(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
+            Self::Replay(.., answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
             Self::Waiting(.., answer) => no(answer, fault),
             Self::Schedule(_, command) => command.refuse(fault.clone()),

@@ -6,12 +6,13 @@
 use super::{Done, Sink};
 use crate::api::{Band, Cancelled, Fault, MessageState, MessageView, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
-use crate::message;
+
 use crate::owner::command::{Command, Deed, ReplyTo};
 use crate::owner::deliver::{self, Deliveries, FollowUp};
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{
-    LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_places, wanted,
+    LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, last_where, message_of, read_places,
+    wanted,
 };
 use crate::state::{Queue, Stays};
 use plimsoll::Offset;
@@ -261,7 +262,7 @@ pub(super) fn search(
     unread.map_or(Ok(None), Err)
 }
 
-/// Halves the range until the number is found. Where records are damaged, it goes on with the next file.
+/// An error only if the message may be among damaged records.
 fn search_log(
     log: &LaneLog,
     band: Band,
@@ -269,48 +270,10 @@ fn search_log(
     seq: Seq,
 ) -> Result<Option<Loaded>, ReadError> {
     let mut unread = None;
-    let (mut low, mut high) = (range.start.max(log.head()), range.end);
-    while low < high {
-        let middle = Offset(low.0 + (high.0 - low.0) / 2);
-        match first_from(log, middle, high, &mut unread)? {
-            Some((offset, found)) if found == seq => return message_at(log, band, offset),
-            Some((offset, found)) if found < seq => low = offset.plus(1),
-            _ => high = middle,
-        }
+    match last_where(log, range, |found| found.last_id <= seq.0, &mut unread)? {
+        Some(found) if found.last_id == seq.0 => message_at(log, band, Offset(found.offset.0 - 1)),
+        _ => unread.map_or(Ok(None), Err),
     }
-    unread.map_or(Ok(None), Err)
-}
-
-/// The first message at an offset or behind it that can be read: where it is, and its number.
-fn first_from(
-    log: &LaneLog,
-    mut from: Offset,
-    to: Offset,
-    unread: &mut Option<ReadError>,
-) -> Result<Option<(Offset, Seq)>, ReadError> {
-    while from < to {
-        let read = log.read_from(from).and_then(|mut reader| {
-            reader.next_with(|offset, _, found| (offset, message::decode_known_head(found.headers)))
-        });
-        from = match read {
-            Ok(Some((offset, Some(head)))) => {
-                return Ok((offset < to).then_some((offset, head.seq)));
-            }
-            // No message of ours.
-            Ok(Some((offset, None))) => offset.plus(1),
-            Ok(None) | Err(ReadError::Beyond { .. }) => return Ok(None),
-            Err(ReadError::Gone { next, .. }) if next > from => next,
-            Err(error @ ReadError::Damaged(_)) => {
-                *unread = Some(error);
-                let segments = log.own.segments();
-                let next = segments.iter().map(|view| view.base).find(|base| *base > from);
-                let Some(next) = next else { return Ok(None) };
-                next
-            }
-            Err(error) => return Err(error),
-        };
-    }
-    Ok(None)
 }
 
 fn message_at(log: &LaneLog, band: Band, offset: Offset) -> Result<Option<Loaded>, ReadError> {

@@ -11,6 +11,7 @@ use crate::owner::shard::{Loaded, Mode, PagePin, Shard, Sources, Wanted, read_pl
 use crate::share::short_of_memory;
 use crate::state::Queue;
 use crate::state::pages::{Change, Row, Summary};
+use crate::state::position::TOPIC_BAND;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::time::Duration;
@@ -84,6 +85,9 @@ impl DeadLetters {
         Some(match command {
             Command::Dead(_, after, max, _) | Command::PeekDead(_, after, max, _) => {
                 Need::next(state, *after, *max)
+            }
+            Command::Replay(_, _, at, _) => {
+                Need::From(Place { band: TOPIC_BAND, offset: at.offset })
             }
             Command::Redrive(_, None, _) => Need::All,
             Command::Redrive(_, Some(seqs), _) => Need::these(seqs.iter().copied()),

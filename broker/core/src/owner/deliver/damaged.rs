@@ -13,7 +13,8 @@ pub(super) fn end_damaged(shard: &mut Shard<impl Sink>, queue: QueueId, damaged:
     if damaged.is_empty() || shard.mode != Mode::Running {
         return;
     }
-    let Some(state) = shard.state.queue(queue) else { return };
+    let is_delivered = |state: &&Queue| state.settings().topic.is_none();
+    let Some(state) = shard.state.queue(queue).filter(is_delivered) else { return };
     let items = damaged.iter().map(|one| one.item).filter(|item| !state.was_taken(item.id.place));
     let items = Vec::from_iter(items);
     for items in items.chunks(crate::bounds::event_messages()) {

@@ -124,6 +124,8 @@ impl Deliveries {
             own.receivers.note_served(&waiter.ask, chosen.len(), shard.time.elapsed());
         }
         own.receivers.throughput.add(at.boot_ms, chosen.len() as u64);
+        let subscription = runtime.topic.and_then(|_| shard.state.queue(queue));
+        let replays = subscription.map_or(0, |state| state.position().replays);
         let mut items = Vec::with_capacity(chosen.len());
         let mut delivered = Vec::with_capacity(chosen.len());
         let mut expiries = Vec::with_capacity(chosen.len());
@@ -162,7 +164,7 @@ impl Deliveries {
             own.receivers.redeliveries.remove(&message.seq);
 
             delivered.push(Delivered {
-                receipt: shard.shared.receipts.issue(queue, &id),
+                receipt: shard.shared.receipts.issue_after(queue, &id, replays),
                 attempts,
                 first_delivered_ms: first_delivered_ms.unwrap_or(at.wall_ms),
                 message,

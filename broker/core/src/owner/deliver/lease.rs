@@ -89,8 +89,7 @@ impl Deliveries {
         consumer: &ConsumerName,
         receipts: &[String],
     ) -> FollowUp {
-        let known =
-            receipts.iter().filter_map(|receipt| shard.shared.receipts.read(queue, receipt));
+        let known = shard.read_receipts(queue, receipts).into_iter().flatten();
         let known = BTreeSet::from_iter(known.map(|id| (id.seq, id.attempt)));
         let leased =
             shard.state.queue(queue).into_iter().flat_map(|state| state.leased_to(consumer));

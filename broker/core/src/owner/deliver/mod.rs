@@ -29,6 +29,7 @@ mod workers;
 pub(super) use control::pause;
 pub(super) use dispatch::ends_in;
 pub(super) use pacing::{end_hold, keep_sets};
+pub(super) use retention::SteadyClock;
 pub(super) use retry::wake;
 pub(super) use running::{cancel_delivery, note_progress, show_running};
 pub(super) use staged::Staged;
@@ -41,7 +42,7 @@ use keys::Keys;
 use pacing::{Paced, Pacing};
 use promote::Promoted;
 use receivers::Receivers;
-use retention::{Outdated, Round, SteadyClock};
+use retention::{Outdated, Round};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::mpsc;
 

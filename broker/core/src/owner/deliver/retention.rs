@@ -37,7 +37,7 @@ pub(super) struct Round {
 
 /// The wall clock, without its jumps forward until a whole retention has passed. Otherwise a wrong clock would empty all queues.
 #[derive(Debug, Default)]
-pub(super) struct SteadyClock {
+pub(crate) struct SteadyClock {
     last: Option<Stamp>,
     jumped_ms: u64,
     /// The boot time of the last jump.
@@ -46,7 +46,7 @@ pub(super) struct SteadyClock {
 
 impl SteadyClock {
     /// What has not changed after this Unix time goes.
-    fn cutoff_ms(&mut self, now: Stamp, retention_ms: u64) -> u64 {
+    pub(crate) fn cutoff_ms(&mut self, now: Stamp, retention_ms: u64) -> u64 {
         let last = self.last.replace(now).unwrap_or(now);
         let expected = last.wall_ms.saturating_add(now.boot_ms.saturating_sub(last.boot_ms));
         let jump = now.wall_ms.saturating_sub(expected);
@@ -90,8 +90,8 @@ impl Deliveries {
                 return;
             };
             let runtime = shard.queues.get(&queue);
-            if runtime.is_none_or(|of| of.newer.is_some() || of.is_restoring() || of.lacks_a_log())
-            {
+            // A topic applies the retention together with its own.
+            if runtime.is_none_or(|runtime| !runtime.is_readable() || runtime.is_topic()) {
                 continue;
             }
             if !is_visited {

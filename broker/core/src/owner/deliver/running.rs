@@ -53,8 +53,9 @@ pub(crate) fn note_progress(
     let (shared, mut state) = (&shard.shared, shard.state.queue_mut(queue)?);
     let tenant = shared.tenant(queue);
     let note = |(receipt, progress): Report| {
-        let Some(id) = shared.receipts.read(queue, &receipt) else {
-            return (Settled::Foreign, false);
+        let id = match shared.receipts.read_after(queue, &receipt, state.position().replays) {
+            Ok(id) => id,
+            Err(answer) => return (answer, false),
         };
         if let Some(json) = progress {
             state.set_progress(&id, json, |json| shared.registry.progress.take(&tenant, json));

@@ -27,8 +27,7 @@ impl Deliveries {
             let _ = answer.send(Err(shard.no_queue(queue)));
             return FollowUp::Nothing;
         };
-        let ids: Vec<Option<DeliveryId>> =
-            receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
+        let ids = shard.read_receipts(queue, receipts);
         let known: Vec<DeliveryId> = ids.iter().flatten().copied().collect();
         let Batch { mut answers, ends: ended, extended } = state.settle_all(verb, &known);
         if !ended.is_empty() {
@@ -97,7 +96,10 @@ impl Deliveries {
 }
 
 /// A result for each receipt, from the answers for those that could be read.
-pub(super) fn settle_results(ids: &[Option<DeliveryId>], answers: Vec<Settled>) -> Vec<Settled> {
+pub(super) fn settle_results(
+    ids: &[Result<DeliveryId, Settled>],
+    answers: Vec<Settled>,
+) -> Vec<Settled> {
     let mut answers = answers.into_iter();
-    ids.iter().map(|id| id.and_then(|_| answers.next()).unwrap_or(Settled::Foreign)).collect()
+    ids.iter().map(|id| id.err().or_else(|| answers.next()).unwrap_or(Settled::Foreign)).collect()
 }

@@ -7,11 +7,13 @@ mod high_water;
 mod memory;
 mod open;
 mod recover;
+mod subscriptions;
 
 pub(crate) use high_water::forget;
 pub(super) use open::Opened;
 pub(super) use recover::LoadError;
 pub(crate) use recover::{Files, LoadedShard, load};
+pub(super) use subscriptions::share_log;
 
 use super::shard::{self, Contents, Mode, Shard};
 use crate::api::{Band, QueueId};

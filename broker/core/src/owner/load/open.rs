@@ -98,6 +98,7 @@ impl Loader {
         let closed: Vec<_> = shard
             .queues
             .iter()
+            .filter(|(_, runtime)| !runtime.is_subscription())
             .flat_map(|(id, runtime)| {
                 runtime.lanes.iter().map(move |(band, lane)| (*id, *band, lane))
             })

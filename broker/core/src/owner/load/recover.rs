@@ -86,6 +86,11 @@ impl LoadedShard {
         (self.contents, self.high_water.files.store)
     }
 
+    /// The queue whose logs have the messages of this one.
+    pub(crate) fn log_owner(&self, queue: QueueId) -> QueueId {
+        self.contents.queues.get(&queue).and_then(|runtime| runtime.topic).unwrap_or(queue)
+    }
+
     pub(crate) fn why_not_served(&self, queue: QueueId) -> Option<&str> {
         Some(&self.contents.queues.get(&queue)?.unreadable.as_ref()?.0)
     }
@@ -194,6 +199,7 @@ pub(crate) fn load(
         }
         let missing = || {
             missing(&state, &high_water, &young, id, present)
+                .filter(|_| !runtime.is_subscription())
                 .or(lost_relocated(&state, id, &side_log))
         };
         if let Some(why) = newer.or_else(missing) {
@@ -286,6 +292,7 @@ pub(crate) fn load(
     if lacks_memory {
         return Err(LoadError::Memory(needed.into()));
     }
+    super::subscriptions::load(&mut state, &mut queues, &high_water);
     state.trim_buried(|all| dedup.sharers(all));
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
     let contents = Contents {
@@ -418,7 +425,7 @@ pub(crate) struct Files {
 impl Files {
     /// Whether a log begins behind messages that are not finished, and neither its owner has freed them nor a repair declared them
     /// lost: its first files are gone. Reads headers only where that may be. Blocks.
-    fn beheaded(
+    pub(super) fn beheaded(
         &self,
         state: &state::Shard,
         id: QueueId,
@@ -624,7 +631,7 @@ fn restore_relocated(state: &mut Queue, queue: QueueId, band: Band, log: &Log, s
     for one in state.take_unnamed(band, log.head()) {
         let record = side.read_from(one.at).and_then(|mut reader| reader.next());
         let record = record.ok().flatten().filter(|record| record.offset == one.at);
-        let record = record.and_then(|record| unwrap_relocated(queue, one.place, record));
+        let record = record.and_then(|record| unwrap_relocated(Some(queue), one.place, record));
         let found = record.map(|record| message_of(band, record));
         match found.and_then(Result::ok).filter(|loaded| loaded.message.seq == one.seq) {
             Some(loaded) => {

@@ -11,7 +11,8 @@ use crate::owner::deliver::{self, Deliveries};
 use crate::owner::publish::no_memory;
 use crate::owner::publish::too_many_dead;
 use crate::owner::publish::{Publishes, Stop};
-use crate::owner::shard::Shard;
+use crate::owner::shard::{Runtime, Shard};
+use crate::state::Queue;
 use crate::state::memory::ENTRY;
 use plimsoll::WriteClass;
 use plimsoll::permit::Decision;
@@ -26,6 +27,19 @@ pub(crate) fn show(
     let _ = answer.send(view(shard, deliveries, queue).ok_or_else(|| shard.no_queue(queue)));
 }
 
+fn summary((runtime, state): (&Runtime, &Queue)) -> QueueSummary {
+    let (topic, subscription) = runtime.figures(state);
+    QueueSummary {
+        name: runtime.meta.name.clone(),
+        revision: runtime.meta.revision,
+        counts: state.delivery_counts(),
+        paused: state.paused(),
+        trouble: runtime.trouble(),
+        topic,
+        subscription,
+    }
+}
+
 fn view(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
@@ -33,18 +47,15 @@ fn view(
 ) -> Option<(QueueView, Balance)> {
     let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
     let meta = &runtime.meta;
+    let mut subscriptions = Vec::from_iter(shard.subscriptions(queue).map(summary));
+    subscriptions.sort_by(|one, other| one.name.cmp(&other.name));
     let view = QueueView {
-        summary: QueueSummary {
-            name: meta.name.clone(),
-            revision: meta.revision,
-            counts: state.counts(),
-            paused: state.paused(),
-            trouble: runtime.trouble(),
-        },
+        summary: summary((runtime, state)),
+        subscriptions,
         settings: meta.settings.clone(),
         bytes: state.bytes(),
         bytes_on_disk: runtime.bytes_on_disk(),
-        next_seq: shard.next_seq(queue).0,
+        next_seq: shard.next_seq(runtime.topic.unwrap_or(queue)).0,
         waiting: deliveries.waiting_receivers(queue) as u64,
         published: runtime.totals.published,
         delivered: runtime.totals.delivered,
@@ -153,6 +164,13 @@ fn explained(
     }
     explained.publish.extend(too_many_dead(shard, queue).map(|why| Waits::new("disk", why)));
     explained.publish.extend(shard.refused_schedules.get(&queue).cloned());
+    if runtime.is_topic() {
+        let full = shard.full_topic(queue);
+        explained.publish.extend(full.map(|full| Waits::new("queue_full", full.to_string())));
+        return Some(explained);
+    } else if runtime.is_subscription() {
+        explained.publish.clear();
+    }
     let ask =
         Receive { max: 1, wait: Duration::ZERO, lease: None, consumer: None, concurrency: None };
     // Nobody knows that there is no message.

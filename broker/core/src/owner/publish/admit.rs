@@ -8,7 +8,7 @@ use super::shares::Sender;
 use super::stored::Append;
 use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
-use super::{Done, Publishes, Sink, follow_ups, groups};
+use super::{Done, Publishes, Sink, follow_ups, groups, topic};
 use crate::api::group::{has_role, is_named_job};
 use crate::api::{Band, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq};
 use crate::feed::Kind;
@@ -58,6 +58,18 @@ impl Publishes {
         let may_have_format_3 = shard.shared.registry.may_have_format_3();
         messages.iter_mut().for_each(|message| message.store_envelope(may_have_format_3));
         let runtime = shard.queues.get(&queue);
+        if let Some(Runtime { meta, .. }) =
+            runtime.filter(|runtime| !runtime.meta.settings.is_queue())
+        {
+            // They cover a fairness key, which may be dropped.
+            if messages.iter().any(|message| message.fairness_key.is_some()) {
+                hashes.clear();
+            }
+            let prepare = |message| topic::prepare(&shard.shared, &meta.settings, message);
+            if let Err(fault) = messages.iter_mut().try_for_each(prepare) {
+                return drop(answer.send(Err(fault)));
+            }
+        }
         if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty())
             && drop_claimed_tenants(&mut messages)
         {
@@ -71,8 +83,10 @@ impl Publishes {
             hashes.clear();
             refused = groups::prepare(runtime, state, &mut messages);
         }
-        // All messages of an ordering key must go to one log, whoever publishes them.
-        if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
+        // All messages of an ordering key or a topic must go to one log, whoever publishes them.
+        if runtime.is_some_and(|runtime| {
+            !runtime.meta.settings.tenant_fairness || runtime.is_ordered() || runtime.is_topic()
+        }) {
             let is_unique = runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty());
             if is_unique && messages.iter().any(|of| of.tenant.is_some()) {
                 // They must cover the new header, as those do that a start computes.
@@ -197,13 +211,13 @@ impl Publishes {
         // Each turn answers messages, or leaves.
         loop {
             let queue = job.queue;
-            match shard.queues.get(&queue) {
+            let is_topic = match shard.queues.get(&queue) {
                 None => return job.refuse(&shard.no_queue(queue)),
                 Some(runtime) if runtime.is_closing() => {
                     return job.refuse(&Fault::Unavailable("the queue is being deleted".into()));
                 }
-                Some(_) => {}
-            }
+                Some(runtime) => runtime.is_topic(),
+            };
             match self.knows_unique(shard, queue) {
                 Ok(true) => {}
                 Ok(false) => return self.wait_first(job),
@@ -230,6 +244,9 @@ impl Publishes {
                 return job.refuse(&fault);
             }
             if let Err(fault) = super::dead::admit(shard, &job) {
+                return job.refuse(&fault);
+            }
+            if is_topic && let Err(fault) = topic::admit(shard, &job) {
                 return job.refuse(&fault);
             }
             let uses_job_room =
@@ -588,7 +605,7 @@ fn log_for(
             }
             None => Some(Ok(log.own.clone())),
         },
-        Some(Lane { log: LaneState::Opening, .. }) => None,
+        Some(Lane { log: LaneState::Opening | LaneState::Shared(_), .. }) => None,
         None if runtime.is_refused() => {
             let why = runtime.unreadable.as_ref().map_or("", |(why, _)| why.as_str());
             Some(Err(runtime.refusal(why)))

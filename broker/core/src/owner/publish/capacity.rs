@@ -153,7 +153,10 @@ impl Capacity<'_> {
         if delayed {
             let there = self.counts.delayed + self.delaying.messages + later.messages;
             let (limit, max) = ("max_delayed", max_delayed);
-            let is_full = max > 0 && reaches(there, max) && more.messages >= self.within_share;
+            let is_full = max > 0
+                && reaches(there, max)
+                && more.messages >= self.within_share
+                && self.settings.is_queue();
             return is_full.then_some(Stop::Full { limit, there, max });
         }
         let depth = self.counts.depth() + self.staged.messages + more.less(later).messages;
@@ -161,7 +164,8 @@ impl Capacity<'_> {
         let bounded = drops && (1..=max_queue_depth).contains(&max_messages);
         let passes =
             self.passes_depth && (self.settings.unique_key.is_empty() || depth < UNIQUE_DEPTH_MAX);
-        let is_exempt = bounded || passes || more.messages < self.within_share;
+        let is_exempt =
+            bounded || passes || !self.settings.is_queue() || more.messages < self.within_share;
         if max_queue_depth > 0 && reaches(depth, max_queue_depth) && !is_exempt {
             let limit = "max_queue_depth";
             return Some(Stop::Full { limit, there: depth, max: max_queue_depth });

@@ -18,6 +18,7 @@ mod publishing;
 mod shares;
 mod stored;
 mod tenants;
+mod topic;
 mod unique;
 mod upcoming;
 

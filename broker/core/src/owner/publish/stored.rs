@@ -269,7 +269,9 @@ impl Publishes {
             }
             let count = part.picks.len() as u64;
             forget_leased(shard, &job, part);
+            let mut is_topic = false;
             if let Some(mut state) = shard.state.queue_mut(queue) {
+                is_topic = state.settings().topic.is_some();
                 state.confirmed(part.band, part.first.plus(count), part.total, next);
                 let delayed = part.picks.iter().enumerate();
                 for (nth, pick) in delayed.filter(|_| part.band.turn() == Turn::Due) {
@@ -293,6 +295,9 @@ impl Publishes {
                 at.wall_ms,
             );
             deliveries.schedule_published(shard, queue, part.placed(&job.messages), at, at.wall_ms);
+            if is_topic {
+                self.fan_out(shard, deliveries, (&job, part), at);
+            }
             self.wake_keys(&job, part);
             job.has_joined |= self.stored_unique(shard, deliveries, (&job, part), at);
         }

@@ -110,7 +110,7 @@ fn write(shard: &mut Shard<impl Sink>, queue: QueueId, action: Reconcile, missin
         Reconcile::Release => (Reconciled::default(), "released"),
     };
     for (band, range) in &mut event.0 {
-        let head = runtime.lanes.get(band).and_then(|lane| Some(lane.own()?.head()));
+        let head = runtime.lanes.get(band).and_then(|lane| Some(lane.open()?.head()));
         range.start = range.start.max(head.unwrap_or(range.end));
     }
     state.reconcile(&event);

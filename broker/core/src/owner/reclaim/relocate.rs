@@ -12,7 +12,7 @@ use crate::event::DeliveryId;
 use crate::logs::{self, Log};
 use crate::owner::shard::{Mode, Shard, append_copy, wrap_relocated};
 use crate::reserve::{Account, Class};
-use crate::state::Kept;
+use crate::state::{Kept, Queue};
 use plimsoll::{Level, NewRecord, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,6 +139,19 @@ fn as_record(shard: &Shard<impl Sink>, one: Kept) -> Kept {
     if is_large && one.page.is_none() { Kept { bytes: 4 << 10, ..one } } else { one }
 }
 
+/// Up to where copies can free a queue's files, and how many queues must make copies for that.
+fn copied_to(shard: &Shard<impl Sink>, queue: QueueId, state: &Queue, band: Band) -> (Offset, u64) {
+    let Some(topic) = shard.queues.get(&queue).and_then(|runtime| runtime.topic) else {
+        return (state.taken_to(band), 1);
+    };
+    let end = shard.state.queue(topic).map_or(Offset::ZERO, |topic| topic.cursor(band));
+    let holders = shard.subscriptions(topic).filter(|(_, other)| other.floor(band) < end);
+    (
+        if planted!("subscription_keeps_files") { Offset::ZERO } else { end },
+        holders.count().max(1) as u64,
+    )
+}
+
 /// A part of them would free no file.
 fn can_copy<'a>(shard: &Shard<impl Sink>, items: impl Iterator<Item = &'a Kept>) -> bool {
     let bytes = items.map(|one| u64::from(one.bytes) + OVERHEAD).sum();
@@ -197,13 +210,16 @@ impl Reclaimer {
             let seen = self.side.stuck.remove(&(queue, band)).flatten();
             let (Some(state), Some(log)) = (
                 shard.state.queue(queue),
-                shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band)?.own()),
+                shard
+                    .queues
+                    .get(&queue)
+                    .and_then(|runtime| Some(&runtime.lanes.get(&band)?.open()?.own)),
             ) else {
                 continue;
             };
             let Some(first) = keeping(state, band).next().map(|one| one.at) else { continue };
-            let (files, end) =
-                (if is_peer_short { as_sealed(log) } else { files(log) }, state.taken_to(band));
+            let files = if is_peer_short { as_sealed(log) } else { files(log) };
+            let (end, holders) = copied_to(shard, queue, state, band);
             if files.get(1).is_none_or(|(next, _)| *next > end) {
                 continue;
             }
@@ -215,7 +231,7 @@ impl Reclaimer {
             counted += 1;
             // What is not worth it now may be when there is less space.
             let records = || keeping(state, band).map(|one| as_record(shard, one));
-            let count = worth(&files, end, records(), times);
+            let count = worth(&files, end, records(), times * holders);
             let pages = pages_in_the_way(records().take(count).map(|one| (queue, one)));
             if !pages.is_empty() {
                 pages.into_iter().for_each(|page| shard.want_page(page, PAGE_KEPT));

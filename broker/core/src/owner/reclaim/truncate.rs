@@ -8,13 +8,16 @@ use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
 use crate::bounds;
 use crate::dedup::{CarriedEntry, ENTRY_LEN};
+use crate::owner::command::Pin;
 use crate::owner::dead::DeadLetters;
 use crate::owner::load::Loader;
 use crate::owner::shard::{Lane, Pass, Shard};
 use crate::reserve::Class;
+use crate::state::Queue;
 use plimsoll::types::SizeClass;
 use plimsoll::{Level, Offset};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The keys that are carried in one turn take one of so many parts of the memory limit. All at once would take a twelfth.
@@ -52,6 +55,29 @@ struct Progress {
 impl Progress {
     fn must_wait(&self, now: Duration) -> bool {
         self.is_running || now < self.carry_at
+    }
+}
+
+/// From where on the readers of a log need it.
+struct Floors {
+    needed: Offset,
+    /// The same with what a backup has yet to read, and that backup's pin.
+    pinned: Offset,
+    pin: Option<Arc<Pin>>,
+}
+
+impl Floors {
+    fn of(shard: &Shard<impl Sink>, queue: QueueId, state: &Queue, band: Band) -> Self {
+        let needed = state.floor(band).min(state.suspect_from(band).unwrap_or(Offset(u64::MAX)));
+        let pin = shard.shared.registry.pin(queue);
+        Self { needed, pinned: pin.as_ref().map_or(needed, |pin| needed.min(pin.floor(band))), pin }
+    }
+
+    fn add(&mut self, other: Self) {
+        self.needed = self.needed.min(other.needed);
+        if other.pinned < self.pinned {
+            (self.pinned, self.pin) = (other.pinned, other.pin);
+        }
     }
 }
 
@@ -140,13 +166,23 @@ impl Reclaimer {
             else {
                 continue;
             };
+            // A subscription's messages are in the files of its topic.
+            again.extend(runtime.topic);
             let mut due = Vec::new();
-            for (&band, lane) in &runtime.lanes {
+            for (&band, lane) in runtime.lanes.iter().filter(|_| !runtime.is_subscription()) {
                 let kept = runtime.expected_from(band).min(dead_letters.keep_from(queue, band));
                 let kept = kept.min(shard.state.marked_from(queue, band));
-                let kept = state.suspect_from(band).map_or(kept, |from| kept.min(from));
-                let (needed, pin) = (state.floor(band).min(kept), shard.shared.registry.pin(queue));
-                let floor = pin.as_ref().map_or(needed, |pin| needed.min(pin.floor(band)));
+                let mut floors = Floors::of(shard, queue, state, band);
+                let subscriptions =
+                    shard.subscriptions(queue).filter(|_| !planted!("frees_for_subscriptions"));
+                for (subscription, own) in subscriptions {
+                    floors.add(Floors::of(shard, subscription.meta.id, own, band));
+                    if own.floor(band) < state.cursor(band) {
+                        self.side.note_stuck(subscription.meta.id, band);
+                    }
+                }
+                let (needed, floor, pin) =
+                    (floors.needed.min(kept), floors.pinned.min(kept), floors.pin);
                 let progress = self.truncation.logs.entry((queue, band)).or_default();
                 if progress.must_wait(now) {
                     again.insert(queue);

@@ -22,8 +22,10 @@ mod read;
 mod registry;
 mod reserve;
 mod runs;
+mod seek;
 mod shared;
 mod side_log;
+mod topics;
 mod unmoved;
 mod volume;
 mod watched;
@@ -46,20 +48,23 @@ pub(super) use read::{
 };
 pub(crate) use registry::{DamagedMessages, Listed, Registry};
 pub(crate) use reserve::Blocked;
+pub(super) use seek::{Retained, first_from, last_where};
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, Shared};
 pub(super) use side_log::{relocation_event, unwrap_relocated, wrap_page, wrap_relocated};
+pub(super) use topics::{link, topics_among};
 pub(super) use unmoved::{LaneId, Unmoved};
 pub(super) use volume::Volume;
 pub(crate) use volume::VolumeSize;
 pub(super) use watched::{Pass, TICK};
 
 use super::command::Tally;
-use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};
+use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq, Settled};
 use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::dedup::DedupIndex;
+use crate::event::DeliveryId;
 use crate::logs::{Log, Store};
 use crate::name::QueueName;
 use crate::outcome::Replicated;
@@ -119,6 +124,7 @@ pub(super) struct Shard<D> {
     pub(super) time: Time,
     pub(super) state: state::Shard,
     pub(super) queues: ByQueue<Runtime>,
+    pub(super) topics: BTreeMap<QueueName, QueueId>,
     pub(super) next_seq: ByQueue<Seq>,
     pub(super) journal: Journal,
     pub(super) funds: reserve::Funds,
@@ -191,6 +197,7 @@ impl<D: Sink> Shard<D> {
             state,
             touched: queues.keys().copied().collect_tree(),
             watched: Watched::new(queues.keys().copied().collect_tree()),
+            topics: topics_among(&queues),
             queues,
             next_seq,
             journal: Journal::new(events, snapshot_at),
@@ -266,8 +273,11 @@ impl<D: Sink> Shard<D> {
                 runtime.meta = meta;
             }
             None => {
-                self.next_seq.insert(meta.id, meta.first_seq());
-                self.queues.insert(meta.id, Runtime::new(meta));
+                let id = meta.id;
+                self.next_seq.insert(id, meta.first_seq());
+                self.topics.extend(meta.settings.topic.map(|_| (meta.name.clone(), id)));
+                self.queues.insert(id, Runtime::new(meta));
+                link(&mut self.queues, &self.topics, id);
             }
         }
     }
@@ -288,6 +298,7 @@ impl<D: Sink> Shard<D> {
         let runtime = self.queues.remove(&queue);
         if let Some(runtime) = &runtime {
             self.memory.replace(runtime.memory, Default::default());
+            self.unlink(runtime);
         }
         (messages, runtime)
     }
@@ -338,6 +349,19 @@ impl<D: Sink> Shard<D> {
 
     pub(super) fn no_queue(&self, queue: QueueId) -> Fault {
         self.shared.registry.no_queue(queue)
+    }
+
+    /// The delivery that each receipt names, or the answer to it.
+    pub(super) fn read_receipts(
+        &self,
+        queue: QueueId,
+        receipts: &[String],
+    ) -> Vec<Result<DeliveryId, Settled>> {
+        let replays = self.state.queue(queue).map_or(0, |state| state.position().replays);
+        receipts
+            .iter()
+            .map(|receipt| self.shared.receipts.read_after(queue, receipt, replays))
+            .collect()
     }
 
     pub(super) fn lane(&mut self, queue: QueueId, band: Band) -> Option<&mut Lane> {

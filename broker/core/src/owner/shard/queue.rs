@@ -126,6 +126,8 @@ pub(crate) enum LaneState {
     /// It is being opened, or is to be opened in a moment; publishes wait.
     Opening,
     Open(LaneLog),
+    /// A subscription reads the log of its topic, and never writes or frees it.
+    Shared(LaneLog),
 }
 
 /// One band as its owner works with it.
@@ -149,10 +151,10 @@ pub(crate) struct Lane {
 impl Lane {
     pub(crate) fn new(log: LaneState, total: u64) -> Self {
         Self {
-            exists: matches!(log, LaneState::Open(_)),
+            exists: !matches!(log, LaneState::Opening),
             unmoved: match &log {
                 LaneState::Open(log) => log.unmoved.clone(),
-                LaneState::Opening => SharedUnmoved::default(),
+                LaneState::Opening | LaneState::Shared(_) => SharedUnmoved::default(),
             },
             unseen: false,
             log,
@@ -165,12 +167,12 @@ impl Lane {
 
     /// Its own log, without the unmoved messages.
     pub(crate) fn own(&self) -> Option<&Log> {
-        self.open().map(|log| &log.own)
+        if let LaneState::Open(log) = &self.log { Some(&log.own) } else { None }
     }
 
     pub(crate) fn open(&self) -> Option<&LaneLog> {
         match &self.log {
-            LaneState::Open(log) => Some(log),
+            LaneState::Open(log) | LaneState::Shared(log) => Some(log),
             LaneState::Opening => None,
         }
     }
@@ -236,6 +238,14 @@ pub(crate) struct Runtime {
     pub(crate) memory: crate::share::StateBytes,
     /// The part of that charge which changes only with the settings.
     pub(crate) settings_memory: u64,
+    /// Of a subscription.
+    pub(crate) topic: Option<QueueId>,
+    /// Of a topic.
+    pub(crate) subscriptions: Vec<QueueId>,
+    /// A topic's oldest message stays only because a subscription needs it.
+    pub(crate) is_held_back: bool,
+    /// Dropping it wakes those who wait for a topic's next message.
+    pub(crate) tails: Option<tokio::sync::watch::Sender<()>>,
 }
 
 impl Runtime {
@@ -258,7 +268,24 @@ impl Runtime {
             closing: Weak::new(),
             held_back: HeldBack::default(),
             memory: Default::default(),
+            topic: None,
+            subscriptions: Vec::new(),
+            is_held_back: false,
+            tails: None,
         }
+    }
+
+    pub(crate) const fn is_topic(&self) -> bool {
+        self.meta.settings.topic.is_some()
+    }
+
+    pub(crate) const fn is_subscription(&self) -> bool {
+        self.meta.settings.subscription.is_some()
+    }
+
+    /// It is served, and all its logs are open.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.newer.is_none() && !self.is_restoring() && !self.lacks_a_log()
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -314,9 +341,9 @@ impl Runtime {
         self.unreadable.as_ref().is_some_and(|(_, until)| *until == Duration::MAX)
     }
 
-    /// The bands that have a log.
+    /// The bands that have a log of their own.
     pub(crate) fn bands(&self) -> impl Iterator<Item = Band> {
-        self.lanes.keys().chain(&self.closed).copied()
+        self.lanes.keys().chain(&self.closed).copied().filter(|_| !self.is_subscription())
     }
 
     /// A log with messages is missing, or is not open.
@@ -386,7 +413,7 @@ impl Runtime {
 
     /// Bytes of its files, and of its messages in the shard's log.
     pub(crate) fn bytes_on_disk(&self) -> u64 {
-        let logs = self.lanes.values().filter_map(Lane::open);
+        let logs = self.lanes.values().filter_map(Lane::open).filter(|_| !self.is_subscription());
         let own = logs.map(|log| log.own.bytes().on_disk + log.unmoved.lock().bytes());
         own.chain(self.parts_logs().map(|log| log.bytes().on_disk)).sum()
     }

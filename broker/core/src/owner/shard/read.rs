@@ -116,6 +116,8 @@ pub(crate) struct Sources {
     pub(crate) has_groups: bool,
     bands: Vec<(Band, LaneLog)>,
     side: Log,
+    /// Whose copies and pages it reads there. A topic reads those of all its subscriptions.
+    holder: Option<QueueId>,
     /// A read of several messages ends after so many bytes.
     pub(crate) ahead_bytes: usize,
 }
@@ -128,6 +130,7 @@ impl Sources {
             has_groups,
             bands: runtime.open_logs(),
             side: side.clone(),
+            holder: (!runtime.is_topic()).then_some(queue),
             ahead_bytes: bounds::ahead_bytes(),
         }
     }
@@ -144,13 +147,13 @@ impl Sources {
         at: Offset,
     ) -> Result<Option<Record>, ReadError> {
         let copy = self.side.read_from(at)?.next()?.filter(|copy| copy.offset == at);
-        Ok(copy.and_then(|copy| unwrap_relocated(self.queue, place, copy)))
+        Ok(copy.and_then(|copy| unwrap_relocated(self.holder, place, copy)))
     }
 
     /// The page of dead messages that is `at` in the side log. None if it is lost. Blocks.
     pub(crate) fn read_page(&self, at: Offset) -> Result<Option<Vec<Row>>, ReadError> {
         match self.side.read_from(at).and_then(|mut reader| reader.next()) {
-            Ok(Some(record)) if record.offset == at => Ok(unwrap_page(self.queue, &record)),
+            Ok(Some(record)) if record.offset == at => Ok(unwrap_page(self.holder, &record)),
             Ok(_) | Err(ReadError::Damaged(_) | ReadError::Gone { .. }) => Ok(None),
             Err(error) => Err(error),
         }

@@ -5,7 +5,7 @@ use super::reserve::Blocked;
 use crate::activity::{self, Concern, Figures, JobNames, Series, Surveyed, Trail};
 use crate::api::{
     Counts, Explained, Fault, FullQueue, NewMessage, QueueArguments, QueueId, QueueSummary,
-    QueueTotals, Seq, Waits, Webhook,
+    QueueTotals, Seq, SubscriptionFigures, TopicFigures, Waits, Webhook,
 };
 use crate::audit::counted;
 use crate::boot::Time;
@@ -53,6 +53,7 @@ pub(crate) struct Listed {
     webhook: Mutex<WebhookState>,
     payload_max: AtomicUsize,
     keeps_countdowns: AtomicBool,
+    kind: Mutex<(Option<TopicFigures>, Option<SubscriptionFigures>)>,
 }
 
 /// The dead messages of a queue that are damaged.
@@ -67,6 +68,8 @@ pub(crate) struct DamagedMessages {
 
 /// More dead messages of one queue raise an alert.
 const MANY_DEAD: u64 = 10_000;
+/// Missed messages raise an alert for an hour.
+const MISSED_TOLD_MS: u64 = 3_600_000;
 
 /// The setting, and the state of its rate.
 type WebhookState = (Option<Arc<Webhook>>, u64);
@@ -80,7 +83,12 @@ struct Activity {
 }
 
 impl Listed {
-    fn new(id: QueueId, owner: &Handle, revision: u64) -> Arc<Self> {
+    fn new(meta: &QueueMeta, owner: &Handle) -> Arc<Self> {
+        let QueueMeta { id, revision, ref settings, .. } = *meta;
+        let subscription = settings.subscribed_to().map(|topic| SubscriptionFigures {
+            topic: topic.as_str().to_owned(),
+            ..Default::default()
+        });
         let zero = || AtomicU64::new(0);
         Arc::new(Self {
             id,
@@ -104,6 +112,7 @@ impl Listed {
             webhook: Mutex::default(),
             payload_max: AtomicUsize::new(0),
             keeps_countdowns: AtomicBool::new(false),
+            kind: Mutex::new((settings.topic.map(|_| TopicFigures::default()), subscription)),
         })
     }
 
@@ -129,6 +138,7 @@ impl Listed {
     }
 
     pub(crate) fn summary(&self, name: &QueueName) -> QueueSummary {
+        let (topic, subscription) = self.kind.lock().clone();
         QueueSummary {
             name: name.clone(),
             revision: self.revision.load(Ordering::Relaxed),
@@ -141,6 +151,8 @@ impl Listed {
             },
             paused: self.paused.load(Ordering::Relaxed),
             trouble: self.trouble(),
+            topic,
+            subscription,
         }
     }
 
@@ -173,6 +185,16 @@ impl Listed {
                 counted(missing.unsigned_abs(), "confirmed message")
             );
             explained.also.push(Waits::new("balance", detail));
+        }
+        if let Some(SubscriptionFigures { missed, missed_ms: Some(at_ms), .. }) =
+            summary.subscription
+            && now.2 < at_ms.saturating_add(MISSED_TOLD_MS)
+        {
+            let missed = counted(missed, "message");
+            let detail = format!(
+                "the subscription is behind its topic's retention, and has missed {missed} so far"
+            );
+            explained.also.push(Waits::new("missed", detail));
         }
         let letters = self.letters.waits();
         explained.dead_letters.extend(letters.map(|(_, why)| Waits::new("dead_letter_queue", why)));
@@ -320,7 +342,7 @@ impl Registry {
             listed.configure(&self.scripts, meta);
             return;
         }
-        let listed = Listed::new(meta.id, owner, meta.revision);
+        let listed = Listed::new(meta, owner);
         listed.configure(&self.scripts, meta);
         queues.insert(&meta.name, listed);
     }
@@ -414,11 +436,16 @@ impl Registry {
         runtime: &super::Runtime,
         (second, time): (u64, &Time),
     ) {
-        let (queues, counts) = (self.read(), state.counts());
+        let (queues, counts) = (self.read(), state.delivery_counts());
         let Some((name, listed)) = queues.by_id.get(&id) else { return };
         self.count_stored(name, listed, || {
-            state.bytes() + (counts.stored() + counts.dead) * StoredBytes::OVERHEAD
+            let counts = state.counts();
+            let bytes = state.bytes() + (counts.stored() + counts.dead) * StoredBytes::OVERHEAD;
+            if runtime.is_subscription() { 0 } else { bytes }
         });
+        if !runtime.meta.settings.is_queue() {
+            *listed.kind.lock() = runtime.figures(state);
+        }
         listed.ready.store(counts.ready, Ordering::Relaxed);
         listed.in_flight.store(counts.in_flight, Ordering::Relaxed);
         listed.delayed.store(counts.delayed, Ordering::Relaxed);
@@ -448,7 +475,8 @@ impl Registry {
         let mut queues = self.write();
         let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
         self.count_stored(&meta.name, &old, || 0);
-        let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
+        let listed = Listed::new(meta, &old.owner);
+        listed.revision.store(old.revision.load(Ordering::Relaxed), Ordering::Relaxed);
         *listed.letters.to.lock() = old.letters.to();
         *listed.script.lock() = old.script();
         // Any node checks signatures, not only the owner.

@@ -33,9 +33,11 @@ pub(crate) fn wrap_page(queue: QueueId, page: &[u8]) -> Vec<u8> {
     [&queue.0.to_le_bytes(), page].concat()
 }
 
-pub(crate) fn unwrap_page(queue: QueueId, record: &Record) -> Option<Vec<Row>> {
-    let page = record.payload.strip_prefix(&queue.0.to_le_bytes())?;
-    pages::decode(page).ok().filter(|_| record.headers.is_empty())
+/// Without a queue it may be of any.
+pub(crate) fn unwrap_page(queue: Option<QueueId>, record: &Record) -> Option<Vec<Row>> {
+    let (holder, page) = record.payload.split_first_chunk()?;
+    let is_wanted = queue.is_none_or(|queue| queue.0.to_le_bytes() == *holder);
+    pages::decode(page).ok().filter(|_| is_wanted && record.headers.is_empty())
 }
 
 /// The event that says where this copy is.
@@ -46,13 +48,17 @@ pub(crate) fn relocation_event(copy: &Record) -> Option<Event> {
 }
 
 /// The record as it was in its queue's log, if the copy is of that place.
-pub(crate) fn unwrap_relocated(queue: QueueId, place: Place, mut record: Record) -> Option<Record> {
+pub(crate) fn unwrap_relocated(
+    queue: Option<QueueId>,
+    place: Place,
+    mut record: Record,
+) -> Option<Record> {
     // Nothing in it can say whose it is.
     if has_lost_fields(&record.headers) {
         return Some(Record { offset: place.offset, ..record });
     }
     let (of_queue, of_place, millis, len) = split(&record.payload)?;
-    ((of_queue, of_place) == (queue, place)).then(|| {
+    (of_place == place && queue.is_none_or(|queue| queue == of_queue)).then(|| {
         record.payload.drain(..len);
         Record { offset: place.offset, millis, ..record }
     })

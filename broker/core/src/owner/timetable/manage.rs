@@ -148,7 +148,14 @@ impl Timetables {
     ) -> Result<Replaced, Fault> {
         check_room(shard, queue, name, &definition, &setter)?;
         let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
-        check_order(&runtime.meta.settings, &definition.message.of_run(name, Some(0))?)?;
+        let message = definition.message.of_run(name, Some(0))?;
+        check_order(&runtime.meta.settings, &message)?;
+        runtime.meta.settings.check_publish(&message)?;
+        if runtime.is_topic() && definition.skip_if_unfinished {
+            return Err(Fault::Invalid(
+                "skip_if_unfinished: no message of a topic is ever finished".into(),
+            ));
+        }
         let old = shard.state.schedule(queue, name).cloned();
         let mut progress = old.as_ref().map(|of| of.progress).unwrap_or_default();
         let times = |of: &ScheduleDefinition| (of.cron.clone(), of.time_zone.clone(), of.every_ms);

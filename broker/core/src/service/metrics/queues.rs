@@ -58,6 +58,7 @@ pub(super) async fn write(
     unbalanced(text, broker, &grant.prefix);
     damaged(text, broker, &grant.prefix);
     gauges(text, &queues, asked);
+    topics(text, &queues);
     if asked {
         counters(text, broker, &queues);
         figures(text, surveyed, &queues);
@@ -125,6 +126,21 @@ fn gauges(text: &mut Text, queues: &[QueueSummary], asked: bool) {
     of_queues("queue_delayed", help, &|queue| Some(known(queue)?.delayed));
     of_queues("queue_dead", "Dead messages.", &|queue| Some(known(queue)?.dead));
     of_queues("queue_paused", "1 while it is paused.", &|queue| Some(u64::from(queue.paused)));
+}
+
+fn topics(text: &mut Text, queues: &[QueueSummary]) {
+    let known = || queues.iter().filter(|queue| queue.trouble.is_none());
+    text.family("topic_messages", "gauge", "Messages that a topic keeps.");
+    for (name, topic) in known().filter_map(|queue| Some((&queue.name, queue.topic.as_ref()?))) {
+        text.sample("topic_messages", &[("queue", name.as_str())], topic.messages);
+    }
+    let name = "subscription_missed_total";
+    text.family(name, "counter", "Messages that a topic deleted before the subscription got them.");
+    for (queue, own) in
+        known().filter_map(|queue| Some((&queue.name, queue.subscription.as_ref()?)))
+    {
+        text.sample(name, &[("queue", queue.as_str()), ("topic", &own.topic)], own.missed);
+    }
 }
 
 type Total = fn(&QueueTotals) -> u64;

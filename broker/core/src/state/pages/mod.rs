@@ -177,7 +177,7 @@ impl Queue {
     }
 
     /// Forgets a page, and says how many messages it had.
-    fn remove_page(&mut self, at: Offset) -> Option<u64> {
+    pub(super) fn remove_page(&mut self, at: Offset) -> Option<u64> {
         self.close_page(at);
         let page = self.pages.all.remove(&at)?;
         for &(log, first, _) in &page.keeps {

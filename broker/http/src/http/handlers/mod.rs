@@ -21,6 +21,7 @@ pub(super) mod search;
 pub(super) mod stream;
 pub(super) mod survey;
 pub(super) mod throttle;
+pub(super) mod topics;
 pub(super) mod webhook;
 
 use super::answer::Answer;

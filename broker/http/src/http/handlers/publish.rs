@@ -161,7 +161,9 @@ async fn to_one_queue(call: &mut Call<'_>, bill: &Bill) -> Given {
         Some(receipt) => {
             let source = call.header("job-queue")?.map(path::queue_name).transpose()?;
             let source = source.unwrap_or_else(|| queue.clone());
-            let serves = serves_queue(call.header("job-serves-queue")?)? || source == queue;
+            let serves = serves_queue(call.header("job-serves-queue")?)?
+                || source == queue
+                || call.caller.is_subscribed(&source, &queue);
             Box::pin(call.caller.with_receipt(source, receipt, serves)).await.map(Box::new)
         }
         None => None,

@@ -37,7 +37,14 @@ pub(in crate::http) async fn declare(call: &mut Call<'_>) -> Given {
     let (wanted, body) = (if_match(&call.parts.headers)?, call.bytes().await?);
     let (settings, name) = (request::read_or_default(&body)?, call.queue()?);
     let named: Map<String, Value> = request::read_or_default(&body).unwrap_or_default();
-    let named = named.into_iter().map(|(name, _)| name).collect();
+    let inner = named.iter().flat_map(|(name, value)| {
+        value
+            .as_object()
+            .into_iter()
+            .flat_map(Map::keys)
+            .map(move |inner| format!("{name}/{inner}"))
+    });
+    let named = named.keys().cloned().chain(inner).collect();
     Ok(declared(name, call.caller.declare(name, settings, named, wanted).await?))
 }
 

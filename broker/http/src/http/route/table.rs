@@ -3,7 +3,8 @@
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
 use super::{
-    Content, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search, webhook,
+    Content, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search, topics,
+    webhook,
 };
 use crate::access::Grant;
 use crate::api::{
@@ -130,7 +131,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         &[ok("The queue is gone. The response says what it held.", json(schema!(DeletedResponse)))],
     )
     .query(&[field("if_empty", "`true` deletes it only if it holds no message in any state. None can arrive in between.")])
-    .errors(&[Code::Fault(FaultKind::NotEmpty), Code::Fault(FaultKind::Unknown)]),
+    .errors(&[Code::Fault(FaultKind::NotEmpty), Code::Fault(FaultKind::HasSubscriptions), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/messages",
         endpoint!(Publish, Publish, publish::publish, Publish),
@@ -350,7 +351,9 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     )
     .body(&[json(schema!(HoldKeys))])
     .errors(&[Code::Fault(FaultKind::Limited), Code::Fault(FaultKind::Unknown)]),
-    search::SEARCH,
+    topics::LOG,
+topics::REPLAY,
+search::SEARCH,
     search::RUN,
     search::TRACE,
     search::DEAD_GROUPS,

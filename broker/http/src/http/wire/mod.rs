@@ -18,6 +18,7 @@ mod survey;
 mod throttle;
 #[cfg(test)]
 mod told_tests;
+mod topic;
 
 pub(super) use access::{
     CreatedResponse, SessionResponse, SettingsResponse, TokenResponse, TokensResponse,
@@ -47,3 +48,4 @@ pub(super) use survey::QueueHistoryResponse;
 pub(super) use throttle::{
     ActiveThrottlesResponse, HoldRequest, ThrottlesRequest, ThrottlesResponse,
 };
+pub(super) use topic::{LogResponse, ReplayRequest};

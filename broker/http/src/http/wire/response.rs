@@ -5,7 +5,7 @@ use super::survey::FiguresResponse;
 use crate::api::{
     ActiveThrottle, AttentionItem, Balance, Consumer, Counts, Declared, Deleted, Explained,
     NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
-    Settled, Waits,
+    Settled, SubscriptionFigures, TopicFigures, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 use crate::service::Concern;
@@ -136,6 +136,12 @@ pub struct SummaryResponse {
     /// Why the queue cannot be read or written. Left out if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Only of a topic. Its `messages` are 0, because it delivers nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<TopicFigures>,
+    /// Only of a subscription.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<SubscriptionFigures>,
     /// Only in a list that is sorted or filtered, and in a history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub figures: Option<FiguresResponse>,
@@ -143,11 +149,20 @@ pub struct SummaryResponse {
 
 impl From<&QueueSummary> for SummaryResponse {
     fn from(of: &QueueSummary) -> Self {
-        let QueueSummary { name, revision, counts, paused, trouble } = of;
+        let QueueSummary { name, revision, counts, paused, trouble, topic, subscription } = of;
         let (name, revision) = (name.as_str().to_owned(), *revision);
         // Clients of the first release take a count that is missing for 0, and one that is null for an error.
         let messages = if trouble.is_some() { CountsResponse::default() } else { counts.into() };
-        Self { name, revision, paused: *paused, messages, trouble: trouble.clone(), figures: None }
+        Self {
+            name,
+            revision,
+            paused: *paused,
+            messages,
+            trouble: trouble.clone(),
+            topic: topic.clone(),
+            subscription: subscription.clone(),
+            figures: None,
+        }
     }
 }
 
@@ -200,6 +215,9 @@ pub struct QueueResponse {
     /// Up to 100 queues that name it as their `dead_letter_queue`, as far as the token covers them. Left out if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dead_letters_from: Vec<String>,
+    /// The subscriptions of a topic, as far as the token covers them. Left out if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<SummaryResponse>,
 }
 
 impl QueueResponse {
@@ -231,6 +249,7 @@ impl QueueResponse {
             throttles: paced.throttles,
             throttled_whole: !paced.is_partial,
             dead_letters_from: Vec::new(),
+            subscriptions: of.subscriptions.iter().map(Into::into).collect(),
         }
     }
 }

@@ -72,6 +72,8 @@ struct Plan {
     /// The records of these, as they stand in the file.
     admin: Vec<u8>,
     queues: Vec<(QueueName, Vec<u8>)>,
+    /// A subscription whose topic is left out.
+    orphan: Option<QueueName>,
     routing: Vec<Change>,
     needs_tokens: bool,
     has_earlier_defaults: bool,
@@ -103,6 +105,9 @@ impl Plan {
             Some(Record::Queue(queue)) if is_wanted(&queue.name) => {
                 self.bytes = self.bytes.saturating_add(queue.bytes);
                 self.excess.add_queue(queue);
+                if queue.settings.subscribed_to().is_some_and(|topic| !is_wanted(topic)) {
+                    self.orphan = Some(queue.name.clone());
+                }
                 let mut bytes = frame.bytes.to_vec();
                 if self.has_earlier_defaults && queue.settings.has_earlier_max_dead() {
                     let mut queue = queue.clone();
@@ -187,6 +192,11 @@ impl Sender<'_> {
             return Err(Failure::usage(format!(
                 "--shard names {name:?}, which is not among the queues to restore"
             )));
+        } else if let Some(name) = &self.plan.orphan {
+            return Err(Failure::usage(format!(
+                "--queue covers subscription {:?}, but not its topic",
+                name.as_str()
+            )));
         } else if queues.is_empty() && !self.options.queue.is_empty() {
             return Err(Failure::usage(format!(
                 "no queue of the backup begins with {:?}",
@@ -239,6 +249,7 @@ impl Sender<'_> {
             Some(Record::Message(message)) => (message.queue.clone(), Some(message.lane())),
             Some(Record::Result(outcome) | Record::Trace(outcome)) => (outcome.queue, None),
             Some(Record::Schedule(saved)) => (saved.queue, None),
+            Some(Record::Unfinished(message)) => (message.queue, None),
             Some(Record::Deleted(deleted))
                 if deleted.queue.as_str().starts_with(&self.options.queue) =>
             {
@@ -277,7 +288,8 @@ impl Sender<'_> {
         }
         let summary = input.finish()?;
         self.flush().await?;
-        for queue in self.deleted.iter().filter(|_| self.is_stored == Some(false)) {
+        // Subscriptions come after their topics, and must go before them.
+        for queue in self.deleted.iter().rev().filter(|_| self.is_stored == Some(false)) {
             self.delete(queue).await?;
         }
         self.store_routing().await?;
@@ -359,7 +371,7 @@ impl Restore {
             Err(failure) if sender.is_stored != Some(false) => return Err(failure),
             // A stream shows its damage only when it gets there.
             Err(failure) if failure.exit() == Exit::Damage => {
-                for (queue, _) in &sender.plan.queues {
+                for (queue, _) in sender.plan.queues.iter().rev() {
                     sender.delete(queue).await?;
                 }
                 return Err(failure.and("; nothing was restored"));

@@ -21,7 +21,7 @@ const HOLD_SLACK_MS: u64 = 100;
 #[derive(Debug)]
 pub(crate) struct HeldNack {
     /// None for a foreign receipt.
-    ids: Vec<Option<DeliveryId>>,
+    ids: Vec<Result<DeliveryId, Settled>>,
     /// What each message closes. One without buckets closes its queue.
     buckets: BTreeMap<Place, Vec<BucketId>>,
     time: Duration,
@@ -40,8 +40,7 @@ impl Deliveries {
         error: String,
         answer: ReplyTo<Vec<Settled>>,
     ) -> FollowUp {
-        let ids =
-            receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
+        let ids = shard.read_receipts(queue, receipts);
         let postponed = scope.is_none().then_some(error);
         let mut nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed, answer };
         let Some(scope) = scope else { return self.finish_nack(shard, queue, nack) };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 impl Deliveries {
     pub(crate) fn startable(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) -> Startable {
-        let ready = shard.state.queue(queue).map_or(0, |state| state.counts().ready);
+        let ready = shard.state.queue(queue).map_or(0, |state| state.delivery_counts().ready);
         let (max, wait) = (u32::try_from(ready).unwrap_or(u32::MAX) as usize, Duration::ZERO);
         let ask = Receive { max, wait, lease: None, consumer: None, concurrency: None };
         let count = self.allowed(shard, queue, &ask).unwrap_or(0) as u64;
