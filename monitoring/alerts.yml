@@ -126,6 +126,13 @@ groups:
           or plimsoll_messages_given_up_total > 0 and time() - process_start_time_seconds < 600
         labels: {severity: warning}
         annotations: {summary: "Messages died in the last 10 minutes"}
+      - alert: PlimsollSubscriptionMissesMessages
+        # The count survives restarts and failovers, so it is compared with what any node reported before.
+        expr: >-
+          max without (instance, pod, node) (plimsoll_subscription_missed_total)
+          > max without (instance, pod, node) (last_over_time(plimsoll_subscription_missed_total[1h] offset 10m))
+        labels: {severity: warning}
+        annotations: {summary: "Subscription {{ $labels.queue }} has missed messages of topic {{ $labels.topic }} in the last 10 minutes"}
       - alert: PlimsollManyDeadMessages
         expr: plimsoll_queue_dead > 10000
         labels: {severity: warning}

@@ -206,6 +206,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "Results are deleted before their time: raise broker.results_max"}
+  # Another node takes the subscription over, and later it misses more.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_subscription_missed_total{instance="a",queue="chart",topic="orders"}', values: '4x14 stale'}
+      - {series: 'plimsoll_subscription_missed_total{instance="b",queue="chart",topic="orders"}', values: '_x15 4x4 9x20'}
+    alert_rule_test:
+      - {alertname: PlimsollSubscriptionMissesMessages, eval_time: 18m, exp_alerts: []}
+      - alertname: PlimsollSubscriptionMissesMessages
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: chart, topic: orders}
+            exp_annotations: {summary: "Subscription chart has missed messages of topic orders in the last 10 minutes"}
+      - {alertname: PlimsollSubscriptionMissesMessages, eval_time: 31m, exp_alerts: []}
   - interval: 1m
     input_series:
       - {series: 'plimsoll_tls_certificate_expiry_timestamp_seconds{cert="a.pem"}', values: '1210500x40'}
