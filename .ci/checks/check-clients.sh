@@ -113,7 +113,7 @@ from_python_package() {
     side python-hosts suite threads python_hosts.py
     LONG=$FULL side python-workers suite threads python_command.py python_jobs.py python_django.py
     side python-outbox suite threads python_outbox.py
-    FAKE=1 side python-fake suite threads test_groups.py test_schedules.py test_jobs.py test_life.py test_publish.py test_worker.py
+    FAKE=1 side python-fake suite threads test_groups.py test_schedules.py test_jobs.py test_life.py test_publish.py test_topics.py test_worker.py
     side python-types "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python typed.py
     join
 }
@@ -123,7 +123,7 @@ from_node_package() {
     install node 2
     cp "$TESTS"/{driver.mjs,typed.mts} .
     suites node 4 node node_only.py node_workers.py
-    FAKE=1 side node-fake suite node test_groups.py test_jobs.py test_life.py test_publish.py test_schedules.py test_worker.py
+    FAKE=1 side node-fake suite node test_groups.py test_jobs.py test_life.py test_publish.py test_schedules.py test_topics.py test_worker.py
     side node-types "$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 \
         --typeRoots "$tools/@types" --types node typed.mts
     join

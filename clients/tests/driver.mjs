@@ -39,6 +39,7 @@ function emit(event) {
 }
 
 function failure(error) {
+  if (error.code === 'MESSAGES_DELETED' && !(error instanceof plimsoll.MessagesDeleted)) throw error
   if (error instanceof plimsoll.PlimsollError) return snakeCase({ ...error, message: error.message, results: error.results })
   if (error instanceof TypeError) return { mistake: error.message }
   throw error
@@ -98,6 +99,28 @@ function defineJobs(client, name) {
   return [[first, second], first.job('add', ({ x, y = 0 }) => x + y)]
 }
 
+/** Runs a worker, and after its error and a release runs it again. */
+async function subscribe(client, topic, subscription) {
+  subscription.handler(async (message) => {
+    if (message.headers.do === 'publish') await topic.publish('follow-up')
+    return behave(message)
+  })
+  subscription.job('any', (_, message) => behave(message))
+  const worker = client.worker([subscription])
+  emit(await outcome(worker.run()))
+  await released()
+  return worker.run()
+}
+
+async function follow(topic, start) {
+  const stop = new AbortController()
+  for await (const message of topic.tail(start, { signal: stop.signal })) {
+    emit({ id: message.id, text: message.text() })
+    if (message.headers.do === 'end') setTimeout(() => stop.abort(), 50)
+  }
+  emit({ ended: true })
+}
+
 async function pauses({ timeout_ms, keyed, tries }) {
   const retry = new (await inner('retry')).Retry(timeout_ms, 0, { keyed })
   return tries.map(([nowMs, status, retryAfterMs, jitter, code = '']) => {
@@ -151,9 +174,16 @@ function call(target, [name, ...rest]) {
 
 async function main(job) {
   const client = new plimsoll.Client(camelCase(job.client))
-  const [queue, options] = [client.queue(job.queue), camelCase(special(job.options))]
+  const options = camelCase(special(job.options))
+  const { name: topicName, ...topicSettings } = camelCase(options.topic ?? {})
+  const topic = topicName && client.topic(topicName, topicSettings)
+  const queue = options.subscription ? topic.subscription(job.queue, camelCase(options.subscription)) : (topic ?? client.queue(job.queue))
   if (options.throttles) options.throttles = options.throttles.map((one) => camelCase({ ...one, limits: one.limits.map(camelCase) }))
   switch (job.do) {
+    case 'subscribe':
+      return subscribe(client, topic, queue)
+    case 'tail':
+      return emit(await outcome(follow(topic, ...special(job.payloads))))
     case 'declare':
       await queue.declare(options)
       return emit({})

@@ -77,6 +77,8 @@ async def together(coroutines):
 async def outcome(call, *arguments, **options):
     try:
         return {"value": await done(call(*arguments, **options))}
+    except plimsoll.MessagesDeleted as error:
+        return {**vars(error), "first_id": error.first_id}
     except plimsoll.PlimsollError as error:
         return vars(error)
     except (TypeError, ValueError) as error:
@@ -153,6 +155,34 @@ def define_jobs(client, name):
     return first, second, add
 
 
+async def subscribe(client, topic, subscription):
+    """Runs a worker, and after its error and a release runs it again."""
+
+    async def any_message(message):
+        if message.headers.get("do") == "publish":
+            await done(topic.publish("follow-up"))
+        return await behave(message)
+
+    async def any_job():
+        return await behave(plimsoll.current_message())
+
+    subscription.handler(any_message if IS_ASYNC else lambda message: drive(any_message(message)))
+    subscription.job(name="any")(any_job if IS_ASYNC else lambda: drive(any_job()))
+    worker = client.worker(subscription)
+    emit(**await outcome(worker.run))
+    await_release()
+    await done(worker.run())
+
+
+async def follow(messages):
+    while True:
+        message = await anext(messages) if IS_ASYNC else next(messages)
+        emit(id=message.id, text=message.text())
+        if message.headers["do"] == "end":
+            await done(messages.aclose() if IS_ASYNC else messages.close())
+            return emit(ended=True)
+
+
 def pauses(job):
     retry, found = import_module("plimsoll_client._retry").Retry(job["timeout_ms"], 0, keyed=job["keyed"]), []
     for now_ms, status, retry_after_ms, jitter, *code in job["tries"]:
@@ -215,7 +245,14 @@ def serve_fake():
 async def main(job):
     client = (plimsoll.AsyncClient if IS_ASYNC else plimsoll.Client)(**job["client"])
     queue, payloads, options = client.queue(job["queue"]), job["payloads"], special(job["options"])
+    if "topic" in options:
+        topic = client.topic(**options["topic"])
+        queue = topic.subscription(job["queue"], **options["subscription"]) if "subscription" in options else topic
     match job["do"]:
+        case "subscribe":
+            await subscribe(client, topic, queue)
+        case "tail":
+            emit(**await outcome(follow, topic.tail(*special(payloads))))
         case "declare":
             for nth, one in enumerate(options.get("throttles", [])):
                 if "only" not in one:

@@ -1,8 +1,9 @@
 // Never run: `tsc --strict` checks it against the installed package.
 
-import { Client, Hold, outbox, PlimsollError, Reject } from 'plimsoll-client'
+import { Client, Hold, MessagesDeleted, outbox, PlimsollError, Reject } from 'plimsoll-client'
 import type { ClientOptions, DeadLetter, Handler, KeyPart, Limit, Message, Published, PublishOptions } from 'plimsoll-client'
 import type { Enqueued, Job, Queue, QueueSettings, Throttle, Worker, WorkerOptions } from 'plimsoll-client'
+import type { Database, Subscription } from 'plimsoll-client'
 import { FakeBroker } from 'plimsoll-client/testing'
 
 export async function plainQueues(key: KeyPart, limit: Limit, deadLetter: DeadLetter): Promise<unknown[]> {
@@ -77,4 +78,17 @@ export async function theOutboxKeepsTypes(database: { query(text: string, values
 export async function namedTypesHaveAllCalls(job: Job<number, number>): Promise<unknown[]> {
   const enqueued: Enqueued<number> = await job.enqueue(1)
   return [job.call(1), await enqueued.status(), await enqueued.cancel({ running: true })]
+}
+
+export async function topicsKeepTheirTypes(database: Database, deleted: MessagesDeleted): Promise<number> {
+  const orders = new Client().topic('a', { retentionMs: 1 })
+  const billing: Subscription = orders.subscription('b', { start: new Date(), whenBehind: 'skip', maxAttempts: 1 })
+  new Client().worker([billing])
+  await outbox(orders, database).enqueue('placed', { id: 1 })
+  // @ts-expect-error A topic does not have this setting.
+  await orders.update({ maxAttempts: 1 })
+  // @ts-expect-error A number could be an id or a time.
+  await billing.replay(Date.now())
+  for await (const message of orders.tail(deleted.firstId, { signal: AbortSignal.abort() })) return message.publishedMs
+  return (await orders.status()).settings.retentionMs ?? billing.replay('earliest', { timeoutMs: 1 })
 }

@@ -1,9 +1,10 @@
 """Never run: `mypy --strict` checks it against the installed package."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from plimsoll_client import AsyncClient, Client, DeadLetter, Hold, Limit, Message, PlimsollError, Published, Queue, Reject, Throttle, Worker
+from plimsoll_client import MessagesDeleted, Subscription
 from plimsoll_client.django import on_commit
 from plimsoll_client.django import outbox as django_outbox
 from plimsoll_client.outbox import outbox
@@ -66,3 +67,19 @@ async def jobs_keep_their_types() -> int:
     await (await fetch.enqueue_all([{"x": 1}]))[0].status()
     assert blocking.delete_message("1") and await waiting.delete_message("1")
     return add(1) + add.enqueue(1).result() + await fetch(1) + await (await fetch.enqueue(1)).result()
+
+
+async def topics_keep_their_types(since: datetime, deleted: MessagesDeleted) -> int:
+    orders, waiting = Client().topic("a", retention_ms=timedelta(days=1)), AsyncClient().topic("a")
+    billing: Subscription = orders.subscription("b", start=since, when_behind="skip", max_attempts=1)
+    Client().worker(billing)
+    billing.update(when_behind="hold")
+    outbox(orders, object()).enqueue("placed", {"id": 1})
+    django_outbox(orders).publish_json(1)
+    await outbox(waiting, AsyncSession()).publish("")
+    orders.update(max_attempts=1)  # type: ignore[call-arg]
+    orders.redrive()  # type: ignore[attr-defined]
+    billing.replay(1.5)  # type: ignore[arg-type]
+    async for message in waiting.tail(deleted.first_id):
+        return message.attempts + await waiting.subscription("b").replay(7)
+    return billing.replay(since=since) + next(orders.tail()).published_ms

@@ -3,12 +3,14 @@
 import { authorization, tlsContext } from './credentials.js'
 import { refuseUnknown } from './errors.js'
 import { checkHooks, type EnqueueHook, type FailureHook, type JobHook, type WorkerHook } from './hooks.js'
-import { JobQueue, type JobQueueOptions, planOf } from './jobs.js'
+import { DEFAULTS, JobQueue, type JobQueueOptions, planOf } from './jobs.js'
 import { Operations, Shared } from './operations.js'
+import type { TopicSettings } from './options.js'
 import { Queue } from './queue.js'
+import { Topic } from './topic.js'
 import { type Log, Transport } from './transport.js'
 import { parseUrls } from './urls.js'
-import { timeLimit } from './values.js'
+import { requestFields, timeLimit } from './values.js'
 import { warn } from './warn.js'
 import { Worker, type WorkerOptions } from './worker.js'
 
@@ -93,8 +95,13 @@ export class Client {
   }
 
   /** Returns a queue for named jobs, without a request. Its first use creates it, with back-off, results and these settings. */
-  jobQueue(name: string, options: JobQueueOptions = {}): JobQueue {
-    return new JobQueue(this.#shared, name, options)
+  jobQueue(name: string, { throttles, ...settings }: JobQueueOptions = {}): JobQueue {
+    return new JobQueue(new Operations(this.#shared, name, DEFAULTS, requestFields(settings)), throttles)
+  }
+
+  /** Returns a topic, without a request. Its first use creates it, with these settings. */
+  topic(name: string, settings: TopicSettings = {}): Topic {
+    return new Topic(this.#shared, name, settings)
   }
 
   /** Returns a worker for all jobs of these queues. `Worker.run` starts it. */

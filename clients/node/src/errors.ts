@@ -26,6 +26,12 @@ export class PlimsollError extends Error {
   }
 }
 
+/** A tail or a replay has asked for messages that the topic no longer has. */
+export class MessagesDeleted extends PlimsollError {
+  /** The position from which you can go on. */
+  declare readonly firstId: string
+}
+
 /** Each caller whose message was in a failed request gets an error of its own. */
 export function copied(error: PlimsollError, message = error.message): PlimsollError {
   const options = error.cause === undefined ? undefined : { cause: error.cause }
@@ -73,7 +79,7 @@ export class Postponed extends Hold {
   readonly isAlone = true
 }
 
-for (const [name, type] of Object.entries({ PlimsollError, RetryLater, Reject, Hold, Postponed })) brand(type, name)
+for (const [name, type] of Object.entries({ PlimsollError, MessagesDeleted, RetryLater, Reject, Hold, Postponed })) brand(type, name)
 
 /** JavaScript checks no names, and a misspelt option would silently have its default. */
 export function refuseUnknown(options: object): void {

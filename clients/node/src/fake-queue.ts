@@ -29,6 +29,9 @@ export interface Body extends Partial<Record<'max' | 'after' | 'limit' | 'next' 
   running?: boolean
   finished?: boolean
   alone?: boolean
+  from?: string
+  topic?: Fields
+  subscription?: Fields
 }
 
 export class Refusal extends Error {
@@ -40,7 +43,7 @@ export class Refusal extends Error {
   }
 }
 
-interface Stored {
+export interface Stored {
   id: string
   fields: ReturnType<typeof readLine> & { published_ms: number }
   /** When its delay, its lease or the retention of its result ends. */
@@ -91,13 +94,14 @@ export function readLine(line: Body, settings: Fields) {
 
 export class FakeQueue {
   settings: typeof SETTINGS & Fields
+  isPaused = false
   #nowMs = 0
   #heldUntilMs = 0
-  readonly #all = new Map<string, Stored>()
-  readonly #open = new Map<string, Stored>()
+  protected readonly all = new Map<string, Stored>()
+  protected readonly open = new Map<string, Stored>()
   readonly #lastSteps: Stored[] = []
   readonly #keys = new Map<string | undefined, Stored>()
-  readonly #totals = { published: 0, delivered: 0, acked: 0, nacked: 0, expired: 0, dead: 0 }
+  protected readonly totals = { published: 0, delivered: 0, acked: 0, nacked: 0, expired: 0, dead: 0 }
 
   constructor(
     readonly name: string,
@@ -106,14 +110,19 @@ export class FakeQueue {
     this.settings = { ...SETTINGS, ...settings }
   }
 
+  /** A declaration or a change, with the fields of `topic` or `subscription` that it leaves out. */
+  completed(asked: Body): Body {
+    return asked
+  }
+
   setTime(nowMs: number): void {
     // A test that sets its clock back makes no wait longer.
     const backMs = Math.max(this.#nowMs - nowMs, 0)
-    if (backMs) for (const stored of this.#all.values()) stored.untilMs -= backMs
+    if (backMs) for (const stored of this.all.values()) stored.untilMs -= backMs
     this.#heldUntilMs -= backMs
     this.#nowMs = nowMs
     for (const stored of this.#inState('in_flight').filter(({ untilMs }) => untilMs <= nowMs)) {
-      this.#totals.expired++
+      this.totals.expired++
       this.#requeue(stored, 0)
     }
     for (const last of this.#lastSteps) {
@@ -148,15 +157,15 @@ export class FakeQueue {
       const why = 'its parent has these members in a group of another name; each try must have the same name and last step'
       if (this.#lastSteps.some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
     }
-    const outer = this.isUnfinished(id) ? this.#open.get(id)?.group : undefined
-    const ended = outer ? undefined : this.#all.get(id)?.group
+    const outer = this.isUnfinished(id) ? this.open.get(id)?.group : undefined
+    const ended = outer ? undefined : this.all.get(id)?.group
     if (ended && ended.members.size < ended.size) {
       return new Refusal(400, 'INVALID_REQUEST', `group ${id} has ended before all its members were stored`).fields
     }
     if (id && !outer) return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', `group ${id} has ended`, { group: 'ended' }).fields
     if (outer?.members.has(index)) return { status: 200, id: '0', duplicate: true }
     return this.#store({ delay_ms: declared ? DEADLINE_MS : 0, ...line, headers }, (stored) => {
-      outer?.members.set(index, Object.assign(stored, { outer: this.#all.get(id), hasDelay: Boolean(line.delay_ms) }))
+      outer?.members.set(index, Object.assign(stored, { outer: this.all.get(id), hasDelay: Boolean(line.delay_ms) }))
       // The delay of an atomic group's member would never end on a frozen clock.
       if (outer && line.delay_ms === 1) stored.untilMs = this.#nowMs
       if (!declared) return
@@ -166,7 +175,7 @@ export class FakeQueue {
   }
 
   #keepsName(id: string, group: Group, asked: Group): boolean {
-    const isKept = ({ keep, parent = '' }: Group) => (keep && this.#nowMs < group.deadlineMs + DEADLINE_MS) || this.#open.has(parent)
+    const isKept = ({ keep, parent = '' }: Group) => (keep && this.#nowMs < group.deadlineMs + DEADLINE_MS) || this.open.has(parent)
     return this.isUnfinished(id) || [group, ...group.repeats].some((one) => isKept(one) && (!one.origin || one.origin === asked.origin))
   }
 
@@ -182,17 +191,17 @@ export class FakeQueue {
       if (mode === 'keep' || (mode === 'replace' && holder.state === 'in_flight')) return { status: 200, id: holder.id, duplicate: true }
       if (holder.state !== 'in_flight') this.#replace(holder)
     }
-    const id = String(++this.#totals.published)
+    const id = String(++this.totals.published)
     const stored: Stored = { id, fields, untilMs: this.#nowMs + (line.delay_ms ?? 0), state: 'waiting', attempts: 0 }
-    this.#all.set(id, stored)
-    this.#open.set(id, stored)
+    this.all.set(id, stored)
+    this.open.set(id, stored)
     if (line.idempotency_key) this.#keys.set(line.idempotency_key, stored)
     onStored(stored)
     return { status: 201, id, duplicate: false }
   }
 
   isUnfinished(id: string): boolean {
-    return (this.#open.get(id)?.state ?? 'dead') !== 'dead'
+    return (this.open.get(id)?.state ?? 'dead') !== 'dead'
   }
 
   peek(most: number): object[] {
@@ -203,8 +212,8 @@ export class FakeQueue {
     const running = new Set(this.#inState('in_flight').map(({ fields }) => this.#uniqueKey(fields)))
     running.delete(undefined)
     const free = this.#next(Infinity).filter(({ fields }) => !running.has(this.#uniqueKey(fields)))
-    return free.slice(0, this.#nowMs < this.#heldUntilMs ? 0 : most).map((stored) => {
-      const receipt = `${stored.id}-${++this.#totals.delivered}`
+    return free.slice(0, this.isPaused || this.#nowMs < this.#heldUntilMs ? 0 : most).map((stored) => {
+      const receipt = `${stored.id}-${++this.totals.delivered}`
       Object.assign(stored, { state: 'in_flight', untilMs: this.#nowMs + leaseMs, receipt, running: undefined })
       const headers = { ...stored.fields.headers, [COUNTS_HEADER]: stored.group && JSON.stringify(counts(stored.group)) }
       return { id: stored.id, ...stored.fields, headers, receipt, attempts: ++stored.attempts, lease_ms: leaseMs }
@@ -212,7 +221,7 @@ export class FakeQueue {
   }
 
   settle(verb: string, receipt: string, body: Body): string {
-    const stored = this.#open.get(receipt.split('-')[0])
+    const stored = this.open.get(receipt.split('-')[0])
     if (stored?.receipt !== receipt || stored.state === 'dead' || (stored.state !== 'in_flight' && verb !== 'ack')) return 'gone'
     stored.error = body.error ?? stored.error
     if (verb === 'extend') {
@@ -230,7 +239,7 @@ export class FakeQueue {
     } else {
       const { retry_delay_ms: firstMs, retry_delay_max_ms: maxMs } = this.settings
       const longestMs = maxMs === SETTINGS.retry_delay_max_ms ? Math.max(firstMs, maxMs) : maxMs
-      this.#totals.nacked++
+      this.totals.nacked++
       this.#requeue(stored, body.delay_ms ?? Math.min(firstMs * 2 ** (stored.attempts - 1), longestMs))
     }
     return 'done'
@@ -243,7 +252,7 @@ export class FakeQueue {
   }
 
   cancel(id: string, running = false): object {
-    const stored = this.#find(this.#open, id)
+    const stored = this.#find(this.open, id)
     const was = this.#state(stored)
     if (was !== 'in_flight') {
       for (const member of stored.group?.members.values() ?? []) if (member.state === 'waiting') this.cancel(member.id)
@@ -254,15 +263,15 @@ export class FakeQueue {
   }
 
   delete(id: string, running = false): object {
-    if (this.#open.has(id)) return this.cancel(id, running)
-    this.#find(this.#all, id).isDeleted = true
+    if (this.open.has(id)) return this.cancel(id, running)
+    this.#find(this.all, id).isDeleted = true
     return { id, was: 'finished' }
   }
 
   outcome(id: string): object {
-    const stored = this.#find(this.#all, id)
+    const stored = this.#find(this.all, id)
     const how = stored.state === 'waiting' || stored.state === 'in_flight' ? null : stored.state
-    const keptMs = this.#open.has(id) ? 0 : Math.ceil(stored.untilMs - this.#nowMs)
+    const keptMs = this.open.has(id) ? 0 : Math.ceil(stored.untilMs - this.#nowMs)
     return {
       ...summary(stored),
       queue: this.name,
@@ -293,11 +302,11 @@ export class FakeQueue {
     const messages = Object.fromEntries(['ready', 'delayed', 'in_flight', 'dead'].map((state) => [state, this.#inState(state).length]))
     return {
       name: this.name,
-      paused: false,
+      paused: this.isPaused,
       settings: this.settings,
       messages,
       depth: messages.ready + messages.in_flight,
-      totals: this.#totals,
+      totals: this.totals,
     }
   }
 
@@ -317,7 +326,7 @@ export class FakeQueue {
   /** The unfinished messages with the same unique key, the newest first. Only a debounce makes two. */
   #holders(fields: Stored['fields']): Stored[] {
     const key = this.#uniqueKey(fields)
-    return key ? [...this.#open.values()].filter((one) => one.state !== 'dead' && this.#uniqueKey(one.fields) === key).reverse() : []
+    return key ? [...this.open.values()].filter((one) => one.state !== 'dead' && this.#uniqueKey(one.fields) === key).reverse() : []
   }
 
   #replace(stored: Stored): void {
@@ -338,7 +347,7 @@ export class FakeQueue {
   }
 
   #inState(state: string): Stored[] {
-    return [...this.#open.values()].filter((stored) => this.#state(stored) === state)
+    return [...this.open.values()].filter((stored) => this.#state(stored) === state)
   }
 
   #requeue(stored: Stored, delayMs: number): void {
@@ -350,19 +359,19 @@ export class FakeQueue {
 
   #kill(stored: Stored, reason: string): void {
     Object.assign(stored, { state: 'dead', reason })
-    this.#totals.dead++
+    this.totals.dead++
   }
 
   #finish(stored: Stored, state: 'acked' | 'cancelled', result?: unknown): void {
     Object.assign(stored, { state, result, untilMs: this.#nowMs + this.settings.result_retention_ms })
-    this.#open.delete(stored.id)
-    if (state === 'acked') this.#totals.acked++
+    this.open.delete(stored.id)
+    if (state === 'acked') this.totals.acked++
     const { outer } = stored
     if (outer?.group && outer.state !== 'waiting') outer.group.isMended = counts(outer.group).acked === outer.group.size
     for (const last of state === 'cancelled' ? this.#lastSteps : []) {
       if (!last.group || last.state !== 'waiting' || last.group.members.size === last.group.size) continue
       const jobs = [last.group, ...last.group.repeats].map(({ parent }) => parent)
-      if (jobs.includes(stored.id) && jobs.every((job) => job && !this.#open.has(job))) this.cancel(last.id)
+      if (jobs.includes(stored.id) && jobs.every((job) => job && !this.open.has(job))) this.cancel(last.id)
     }
   }
 }

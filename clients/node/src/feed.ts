@@ -13,7 +13,7 @@ import type { Fields } from './values.js'
 const CREDIT_MAX = 10_000
 const RECEIVE_MAX = 32
 // A proxy's page for maintenance may ask for an hour, and the broker be back in a minute.
-const PAUSE_MAX_MS = 30_000
+export const PAUSE_MAX_MS = 30_000
 const END_MS = 2_000
 // Why a receive gets nothing, although messages are ready that will soon be delivered.
 const HELD_BACK = ['throttled', 'in_flight_cap', 'node_in_flight_cap', 'key_in_flight_cap', 'concurrency', 'storage']

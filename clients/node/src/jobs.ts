@@ -9,7 +9,7 @@ import { checkRoute, type Route, UnknownJob } from './handler.js'
 import type { FailureHook } from './hooks.js'
 import { Lease } from './leases.js'
 import { type Message, readMessage } from './message.js'
-import { Operations, type Shared } from './operations.js'
+import type { Operations } from './operations.js'
 import {
   hasHeader,
   type Line,
@@ -26,7 +26,7 @@ import type { Throttle } from './throttle.js'
 import { requestFields, timeLimit, toJson } from './values.js'
 import { importing, makePlan, type WorkerOptions } from './worker.js'
 
-const DEFAULTS = { retry_delay_ms: 10_000, result_retention_ms: 3_600_000 }
+export const DEFAULTS = { retry_delay_ms: 10_000, result_retention_ms: 3_600_000 }
 // The broker's limit.
 const RETRY_DELAY_MAX_MS = 1_296_000_000
 
@@ -110,8 +110,7 @@ export class JobQueue extends Queue {
     planOf = (queue, options) => queue.#plan(options)
   }
 
-  constructor(shared: Shared, name: string, { throttles = [], ...settings }: JobQueueOptions) {
-    const operations = new Operations(shared, name, DEFAULTS, requestFields(settings))
+  constructor(operations: Operations, throttles: Throttle[] = []) {
     super(operations)
     this.#operations = operations
     this.#throttles = throttles
@@ -204,23 +203,15 @@ export class JobQueue extends Queue {
   }
 
   #askForUniqueKey(): void {
+    if (this.#operations.kind !== 'queue') throw new TypeError(`a ${this.#operations.kind} cannot have unique jobs`)
     if (hasHeader((this.#operations.settings.unique_key ??= [{ header: UNIQUE_HEADER }]), UNIQUE_HEADER)) return
     throw new TypeError(`queue ${JSON.stringify(this.name)} has a uniqueKey of its own, so its jobs cannot be unique by their data`)
   }
 
   #write(name: string, data: unknown, options: PublishOptions, unique = false): Line {
-    if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
-    // A job may pass its own headers on to the next one.
-    const given = options.headers === undefined ? [] : Object.entries(requestFields({ headers: options.headers }).headers ?? {})
-    const headers: Record<string, string> = Object.fromEntries(given.filter(([header]) => header !== UNIQUE_HEADER))
-    headers.job = name
     const isUnique = unique || this.#unique.has(name)
-    if (isUnique) {
-      this.#askForUniqueKey()
-      const text = canonical([name, JSON.parse(toJson(data ?? {}))])
-      headers[UNIQUE_HEADER] = createHash('sha256').update(text).digest('hex').slice(0, 32)
-    }
-    return Object.assign(writeJsonLine(data ?? null, Object.assign({}, options, { headers })), { isUnique })
+    if (isUnique) this.#askForUniqueKey()
+    return writeJob(name, data, options, isUnique)
   }
 
   #enqueued<Result>(name: string, { id, duplicate }: Published): Enqueued<Result> {
@@ -248,6 +239,19 @@ export class JobQueue extends Queue {
     if (outage) outage.isEnabled = true
     return { ...makePlan(this.#operations, route, { ...options, throttles }, backoffMs), jobs: this.#routes }
   }
+}
+
+export function writeJob(name: string, data: unknown, options: PublishOptions, isUnique: boolean): Line {
+  if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
+  // A job may pass its own headers on to the next one.
+  const given = options.headers === undefined ? [] : Object.entries(requestFields({ headers: options.headers }).headers ?? {})
+  const headers: Record<string, string> = Object.fromEntries(given.filter(([header]) => header !== UNIQUE_HEADER))
+  headers.job = name
+  if (isUnique) {
+    const text = canonical([name, JSON.parse(toJson(data ?? {}))])
+    headers[UNIQUE_HEADER] = createHash('sha256').update(text).digest('hex').slice(0, 32)
+  }
+  return Object.assign(writeJsonLine(data ?? null, Object.assign({}, options, { headers })), { isUnique })
 }
 
 function readRules(work: unknown, { timeoutMs, maxAttempts, retryDelayMs, onFinalFailure, ...unknown }: HandlerOptions): HandlerOptions {

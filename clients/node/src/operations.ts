@@ -70,6 +70,7 @@ export class Shared {
 }
 
 export class Operations {
+  readonly kind: string = 'queue'
   readonly path: string
   readonly transport: Transport
   readonly #shared: Shared
@@ -133,7 +134,12 @@ export class Operations {
 
   /** The settings with which it creates the queue. */
   get declaration(): Fields {
-    return { ...this.#defaults, ...this.settings }
+    return this.nested({ ...this.#defaults, ...this.settings })
+  }
+
+  /** Settings as the broker has them. */
+  nested(settings: Fields): Fields {
+    return settings
   }
 
   get hooks(): Hooks {
@@ -146,20 +152,24 @@ export class Operations {
 
   /** Returns all settings of the queue. What an operator has changed of those that are not `named` stays, and is only logged. */
   async declare(named: Fields, poll?: Poll): Promise<Fields> {
+    const current = await this.put(named, poll)
+    this.logDifferences(current)
+    return current
+  }
+
+  protected async put(named: Fields, poll?: Poll): Promise<Fields> {
     const ask = async (method: string, resultField: string, fields?: Fields) => {
       // A worker's request takes no lane, because a stop could not end its wait for one.
       const request: Request = { method, path: this.path, body: JSON.stringify(fields), resultField, lane: poll ? undefined : 'other' }
       return (await this.send<{ settings: Fields }>(request, {}, poll)).settings
     }
-    const current = await ask('PUT', 'result', { ...this.declaration, ...named }).catch(async (conflict) => {
+    return ask('PUT', 'result', this.nested({ ...this.declaration, ...named })).catch(async (conflict) => {
       // A token that may not change the queue gets 403 for other settings.
       if (!hasCode(conflict, 'QUEUE_EXISTS', 'FORBIDDEN')) throw conflict
       const settings = await ask('GET', 'settings').catch((error) => Promise.reject(isTemporary(error) ? error : conflict))
       // Another worker that starts may change the queue meanwhile, so a needless second PUT could fail.
-      return Object.keys(named).length > 0 ? ask('PUT', 'result', { ...settings, ...named }) : settings
+      return Object.keys(named).length > 0 ? ask('PUT', 'result', this.nested({ ...settings, ...named })) : settings
     })
-    this.#logDifferences(current)
-    return current
   }
 
   createIfMissing(poll?: Poll): Promise<Fields> {
@@ -222,7 +232,7 @@ export class Operations {
     if (!shown) {
       compared.delete(wanted)
       this.#isCompared = false
-    } else if (Object.keys(shown).length > 0) this.#logDifferences(shown)
+    } else if (Object.keys(shown).length > 0) this.logDifferences(shown)
     else this.transport.log(`the settings of queue ${JSON.stringify(this.name)} cannot be read, so they may differ from the program's`)
   }
 
@@ -230,7 +240,7 @@ export class Operations {
     return JSON.stringify([this.name, this.settings])
   }
 
-  #logDifferences(shown: Fields): void {
+  protected logDifferences(shown: Fields): void {
     const current = { ...OMITTED, ...shown }
     for (const [name, value] of Object.entries(this.settings)) {
       this.#shared.compared.add(this.#wanted)

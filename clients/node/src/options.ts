@@ -43,6 +43,8 @@ export interface QueueSettings {
   /** The largest payload, 32 KiB to 32 MiB; 256 KiB by default. */
   maxPayloadBytes?: number
   groups?: boolean
+  /** Only for a subscription. */
+  whenBehind?: 'hold' | 'skip'
   throttles?: (Throttle & { only?: { header: string; is: string[] } })[]
   webhook?: {
     sender?: 'github' | 'stripe' | 'slack' | 'standard'
@@ -53,6 +55,13 @@ export interface QueueSettings {
     toleranceMs?: number
     rememberMs?: number | null
   }
+}
+
+export interface TopicSettings extends Pick<QueueSettings, 'dataDir' | 'onEnqueue' | 'maxPayloadBytes' | 'webhook'> {
+  /** 7 days by default, and 0 for no limit. */
+  retentionMs?: number
+  retentionBytes?: number
+  whenDiskLow?: 'keep' | 'shrink'
 }
 
 export interface PublishOptions {
@@ -109,7 +118,9 @@ export function writeSettings(settings: object): Fields {
   return fields
 }
 
-export function readSettings(settings: Fields): QueueSettings {
+/** Those of a topic or a subscription come beside the others, as a program gives them. */
+export function readSettings({ topic, subscription, ...settings }: Fields): Fields {
+  Object.assign(settings, topic, subscription)
   if (settings.webhook) settings.webhook = camelCase(settings.webhook)
   if (Array.isArray(settings.throttles)) {
     settings.throttles = settings.throttles.map((throttle) => camelCase({ ...throttle, limits: throttle.limits.map(camelCase) }))

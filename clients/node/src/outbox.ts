@@ -7,6 +7,7 @@ import type { GroupOptions, Job, JobQueue } from './jobs.js'
 import type { Operations } from './operations.js'
 import { type Line, type Payload, type PublishOptions, writeJsonLine, writeLine, writeLines } from './options.js'
 import type { Queue } from './queue.js'
+import type { Topic } from './topic.js'
 import { Transport } from './transport.js'
 import type { Fields } from './values.js'
 
@@ -36,29 +37,31 @@ export interface JobQueueOutbox extends QueueOutbox {
   enqueue(name: string, data?: unknown, options?: PublishOptions & { unique?: boolean }): Promise<void>
 }
 
-/** Only a queue of jobs and its jobs have one. */
+/** A plain queue has none. */
 type WriteJob = (name: string, data: unknown, options: PublishOptions, unique?: boolean) => Line
+
+type Target = Job<unknown, unknown> | Pick<Queue, 'name'>
 
 /** By queue or job, which may belong to the package's other copy. */
 const openers = common('outboxes', new WeakMap<object, (database: Database) => object>())
 
 /** Takes what `outbox` needs of a queue or job, and they keep private. */
-export function allowOutbox(target: Job<unknown, unknown> | Queue, queue: Operations, writeJob?: WriteJob): void {
+export function allowOutbox(target: Target, queue: Operations, writeJob?: WriteJob): void {
   openers.set(target, (database) => open(target, database, queue, writeJob))
 }
 
 /** The calls that publish, for a transaction: each inserts rows through `database`, and neither commits nor contacts the broker. */
 export function outbox<Data>(job: Job<Data, unknown>, database: Database): JobOutbox<Data>
-export function outbox(queue: JobQueue, database: Database): JobQueueOutbox
+export function outbox(queue: JobQueue | Topic, database: Database): JobQueueOutbox
 export function outbox(queue: Queue, database: Database): QueueOutbox
 export function outbox(target: object, database: Database): object {
   const opener = openers.get(target)
-  if (!opener || typeof database?.query !== 'function') throw new TypeError('outbox needs a job or a queue, and a client of pg')
+  if (!opener || typeof database?.query !== 'function') throw new TypeError('outbox needs a job, a queue or a topic, and a client of pg')
   // The fake broker stands for the table and its relay too.
   return Transport.fake ? target : opener(database)
 }
 
-function open(target: Job<unknown, unknown> | Queue, database: Database, queue: Operations, writeJob?: WriteJob): object {
+function open(target: Target, database: Database, queue: Operations, writeJob?: WriteJob): object {
   const store = (lines: Line[]) => insert(database, queue, lines.map((line) => ({ line })))
   const plain: QueueOutbox = {
     publish: async (payload, options = {}) => store([writeLine(payload, options)]),

@@ -24,13 +24,18 @@ import { camelCase, type Fields } from './values.js'
 import { makePlan, Worker, type WorkerOptions } from './worker.js'
 
 /** A queue as the HTTP API shows it, with names in camel case. */
-export interface QueueStatus {
+export interface QueueStatus<Settings = QueueSettings> {
   name: string
   paused: boolean
   depth: number
   messages: { ready: number; inFlight: number; delayed: number; dead: number }
   totals: { published: number; delivered: number; acked: number; nacked: number; expired: number; dead: number }
-  settings: QueueSettings
+  settings: Settings
+  /** Only a topic has these two. */
+  topic?: { messages: number; firstId: string }
+  subscriptions?: Pick<QueueStatus, 'name' | 'paused' | 'messages' | 'subscription'>[]
+  /** Only a subscription has this. */
+  subscription?: { topic: string; missed: number; missedMs: number | null }
 }
 
 export interface MessageStatus {
@@ -94,8 +99,8 @@ export interface DeadGroup {
   error: string | null
 }
 
-/** One queue. `Client.queue` makes one. */
-export class Queue {
+/** The calls that queues and topics share. */
+export class Destination<Settings extends object> {
   readonly name: string
   readonly #operations: Operations
 
@@ -106,13 +111,13 @@ export class Queue {
   }
 
   /** Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter. */
-  async declare(settings: QueueSettings = {}): Promise<void> {
+  async declare(settings: Partial<Settings> = {}): Promise<void> {
     await this.#operations.declare(writeSettings(settings))
   }
 
   /** Changes these settings, and no others. Null stands for the default. */
-  async update(settings: { [Name in keyof QueueSettings]: QueueSettings[Name] | null }): Promise<void> {
-    await this.#operations.ask('PATCH', '', writeSettings(settings), 'result')
+  async update(settings: { [Name in keyof Settings]: Settings[Name] | null }): Promise<void> {
+    await this.#operations.ask('PATCH', '', this.#operations.nested(writeSettings(settings)), 'result')
   }
 
   /** Resolves when the message is on the broker's disk. After a refusal it waits, and tries again until the timeout. */
@@ -130,32 +135,8 @@ export class Queue {
     return this.#operations.publishAll(writeLines(messages, options))
   }
 
-  /** Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT. */
-  async result(id: string, { timeoutMs = 30_000, ...unknown } = {}): Promise<unknown> {
-    refuseUnknown(unknown)
-    return this.#operations.result(id, timeoutMs)
-  }
-
-  /** Deletes a ready, delayed or dead message, and with `running` stops one in flight. Resolves to false for any other. */
-  async cancel(id: string, { running = false, ...unknown } = {}): Promise<boolean> {
-    refuseUnknown(unknown)
-    return this.#operations.delete(id, running ? '?running=true' : '')
-  }
-
-  /** As `cancel` with `running`, but it also deletes a finished message's outcome, result and stack trace. */
-  deleteMessage(id: string): Promise<boolean> {
-    return this.#operations.delete(id, '?running=true&finished=true')
-  }
-
-  /** How far a message is, or how it has finished. It does not wait. */
-  async messageStatus(id: string): Promise<MessageStatus> {
-    const shown = await this.#operations.ask<Fields>('GET', `${messagePath(id)}/result`, undefined, 'how')
-    return camelCase({ state: null, progress: null, cancelling: false, ...shown })
-  }
-
-  async status(): Promise<QueueStatus> {
-    const { messages, totals, settings, ...rest } = await this.#operations.ask<Record<string, Fields>>('GET', '', undefined, 'settings')
-    return camelCase({ ...rest, messages: camelCase(messages), totals: camelCase(totals), settings: readSettings(settings) })
+  async status(): Promise<QueueStatus<Settings>> {
+    return readStatus(await this.#operations.ask<Fields>('GET', '', undefined, 'settings'))
   }
 
   /** The next ready messages, at most 32, without leasing them. */
@@ -167,14 +148,6 @@ export class Queue {
       'messages',
     )
     return messages.map((message) => readMessage(new Lease(message, 0), this.name))
-  }
-
-  /** Dead messages by id, at most 1,000. */
-  async dead({ after, limit = 100, ...unknown }: { after?: string; limit?: number } = {}): Promise<DeadMessage[]> {
-    refuseUnknown(unknown)
-    const query = new URLSearchParams({ limit: String(limit), ...(after && { after }) })
-    const { dead } = await this.#operations.ask<{ dead: Fields[] }>('GET', `/dead?${query}`, undefined, 'dead')
-    return dead.map(camelCase<DeadMessage>)
   }
 
   /** Lists or searches messages and kept outcomes. `text` is a part of the payload, correlation id, a header's value or the result. */
@@ -189,36 +162,6 @@ export class Queue {
       after = step.next
     }
     return found
-  }
-
-  /** Makes a delayed or retrying message ready. Resolves to false if it is in another state. */
-  async runNow(id: string): Promise<boolean> {
-    const { was } = await this.#operations.ask<{ was: string }>('POST', `${messagePath(id)}/run`, undefined, 'was')
-    return was === 'delayed' || was === 'retrying'
-  }
-
-  /** The stack trace of a message's last failure, while the broker keeps it. */
-  async trace(id: string): Promise<string | null> {
-    return (await this.#operations.ask<{ trace: string | null }>('GET', `${messagePath(id)}/trace`, undefined, 'trace')).trace
-  }
-
-  /** Dead messages by error, the largest group first. */
-  async deadGroups(): Promise<DeadGroup[]> {
-    const { groups } = await this.#operations.ask<{ groups: Fields[] }>('GET', '/dead/groups', undefined, 'groups')
-    return groups.map(camelCase<DeadGroup>)
-  }
-
-  /** Makes these dead messages ready again, or all of them. Resolves to their number. */
-  async redrive(ids?: string[]): Promise<number> {
-    if (ids !== undefined && !Array.isArray(ids)) throw new TypeError('ids must be an array')
-    let count = 0
-    for (let at = 0; at < (ids?.length ?? 1); at += ITEMS_MAX) {
-      const fields = ids ? { ids: ids.slice(at, at + ITEMS_MAX) } : { all: true }
-      for (let done = { redriven: 0, more: true }; done.more; count += done.redriven) {
-        done = await this.#operations.ask<typeof done>('POST', '/redrive', fields, 'redriven')
-      }
-    }
-    return count
   }
 
   /** Creates or replaces a schedule, which publishes this message at each due time. The same one again changes nothing. */
@@ -255,10 +198,88 @@ export class Queue {
   deleteSchedule(name: string): Promise<boolean> {
     return cron.remove(this.#operations, name)
   }
+}
+
+/** One queue. `Client.queue` makes one. */
+export class Queue extends Destination<QueueSettings> {
+  readonly #operations: Operations
+
+  constructor(operations: Operations) {
+    super(operations)
+    this.#operations = operations
+  }
+
+  /** Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT. */
+  async result(id: string, { timeoutMs = 30_000, ...unknown } = {}): Promise<unknown> {
+    refuseUnknown(unknown)
+    return this.#operations.result(id, timeoutMs)
+  }
+
+  /** Deletes a ready, delayed or dead message, and with `running` stops one in flight. Resolves to false for any other. */
+  async cancel(id: string, { running = false, ...unknown } = {}): Promise<boolean> {
+    refuseUnknown(unknown)
+    return this.#operations.delete(id, running ? '?running=true' : '')
+  }
+
+  /** As `cancel` with `running`, but it also deletes a finished message's outcome, result and stack trace. */
+  deleteMessage(id: string): Promise<boolean> {
+    return this.#operations.delete(id, '?running=true&finished=true')
+  }
+
+  /** How far a message is, or how it has finished. It does not wait. */
+  async messageStatus(id: string): Promise<MessageStatus> {
+    const shown = await this.#operations.ask<Fields>('GET', `${messagePath(id)}/result`, undefined, 'how')
+    return camelCase({ state: null, progress: null, cancelling: false, ...shown })
+  }
+
+  /** Dead messages by id, at most 1,000. */
+  async dead({ after, limit = 100, ...unknown }: { after?: string; limit?: number } = {}): Promise<DeadMessage[]> {
+    refuseUnknown(unknown)
+    const query = new URLSearchParams({ limit: String(limit), ...(after && { after }) })
+    const { dead } = await this.#operations.ask<{ dead: Fields[] }>('GET', `/dead?${query}`, undefined, 'dead')
+    return dead.map(camelCase<DeadMessage>)
+  }
+
+  /** Makes a delayed or retrying message ready. Resolves to false if it is in another state. */
+  async runNow(id: string): Promise<boolean> {
+    const { was } = await this.#operations.ask<{ was: string }>('POST', `${messagePath(id)}/run`, undefined, 'was')
+    return was === 'delayed' || was === 'retrying'
+  }
+
+  /** The stack trace of a message's last failure, while the broker keeps it. */
+  async trace(id: string): Promise<string | null> {
+    return (await this.#operations.ask<{ trace: string | null }>('GET', `${messagePath(id)}/trace`, undefined, 'trace')).trace
+  }
+
+  /** Dead messages by error, the largest group first. */
+  async deadGroups(): Promise<DeadGroup[]> {
+    const { groups } = await this.#operations.ask<{ groups: Fields[] }>('GET', '/dead/groups', undefined, 'groups')
+    return groups.map(camelCase<DeadGroup>)
+  }
+
+  /** Makes these dead messages ready again, or all of them. Resolves to their number. */
+  async redrive(ids?: string[]): Promise<number> {
+    if (ids !== undefined && !Array.isArray(ids)) throw new TypeError('ids must be an array')
+    let count = 0
+    for (let at = 0; at < (ids?.length ?? 1); at += ITEMS_MAX) {
+      const fields = ids ? { ids: ids.slice(at, at + ITEMS_MAX) } : { all: true }
+      for (let done = { redriven: 0, more: true }; done.more; count += done.redriven) {
+        done = await this.#operations.ask<typeof done>('POST', '/redrive', fields, 'redriven')
+      }
+    }
+    return count
+  }
 
   /** Returns a worker that calls `handler` for each message, and extends its lease meanwhile. `Worker.run` starts it. */
   worker(handler: Handler, options: WorkerOptions = {}): Worker {
     const route = { handler: checkRoute(handler), timeoutMs: options.timeoutMs }
     return new Worker([makePlan(this.#operations, () => route, options)], options.graceMs)
   }
+}
+
+function readStatus<Status>(shown: Fields): Status {
+  for (const name of ['messages', 'totals', 'topic', 'subscription']) shown[name] &&= camelCase(shown[name] as Fields)
+  shown.settings &&= readSettings(shown.settings as Fields)
+  shown.subscriptions &&= (shown.subscriptions as Fields[]).map(readStatus)
+  return camelCase(shown)
 }

@@ -2,6 +2,7 @@
 
 import { type Body, FakeQueue, readLine, Refusal, SETTINGS } from './fake-queue.js'
 import { FakeSchedules } from './fake-schedules.js'
+import { FakeSubscription, FakeTopic } from './fake-topic.js'
 import { nextTurn, now, pause } from './time.js'
 import { type Fake, Transport } from './transport.js'
 import { timeLimit } from './values.js'
@@ -11,9 +12,9 @@ const CENTURY_MS = 36_525 * 86_400_000
 /**
  * From `install` to `uninstall`, all clients of the process use it, whatever their URLs.
  *
- * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups,
- * cancelling and progress. It ignores throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
- * Its clock follows `Date.now`.
+ * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups, topics,
+ * cancelling and progress. It ignores throttles, limits of queues, TTLs, retention, fairness, ordering keys, scripts, dead-letter queues
+ * and tokens. Its clock follows `Date.now`.
  */
 export class FakeBroker {
   readonly #queues = new Map<string, [FakeQueue, FakeSchedules]>()
@@ -47,7 +48,7 @@ export class FakeBroker {
     const [path, query] = target.split('?')
     const [name, ...below] = path.split('/').slice('/api/v1/queue'.split('/').length)
     const lines: Body[] = JSON.parse(`[${content.split('\n')}]`)
-    const asked = [...new URLSearchParams(query)].map(([key, value]) => [key, value === 'true' || Number(value)])
+    const asked = [...new URLSearchParams(query)].map(([key, value]) => [key, key === 'from' ? value : value === 'true' || Number(value)])
     const body: Body = { ...Object.fromEntries(asked), ...lines[0] }
     const endMs = now() + (body.wait_ms ?? 0)
     // A real request lets timers and signals have their turn too.
@@ -65,13 +66,17 @@ export class FakeBroker {
 
   #route(method: string, name: string, [verb = '', id, part]: string[], body: Body, lines: Body[]): object {
     if (method === 'PUT' && !verb && !this.#queues.has(name)) {
-      const created = new FakeQueue(name, body)
+      const topic = body.subscription && this.#queues.get(String(body.subscription.topic))?.[0]
+      const created = body.subscription ? new FakeSubscription(name, body, topic) : new (body.topic ? FakeTopic : FakeQueue)(name, body)
       this.#queues.set(name, [created, new FakeSchedules(created)])
     }
     const [queue, schedules] = this.#queues.get(name) ?? []
     if (!queue || !schedules) throw new Refusal(404, 'QUEUE_NOT_FOUND', `there is no queue ${JSON.stringify(name)}`)
     this.#setTime()
     if (verb === 'schedules') return schedules.route(method, decodeURIComponent(id ?? ''), part, body)
+    if (verb === 'log' && queue instanceof FakeTopic) return queue.read(body)
+    if (verb === 'replay' && queue instanceof FakeSubscription) return { replayed: queue.replay(body.from) }
+    if (!verb) body = queue.completed(body)
     switch ([method, verb, id && 'ID', part].filter(Boolean).join(' ')) {
       case 'PUT': {
         const pairs = Object.entries({ ...SETTINGS, ...body }).map(([key, asked]) => [key, { is: queue.settings[key], asked }] as const)
@@ -105,6 +110,10 @@ export class FakeBroker {
         if (body.receipts) return queue.settleAll(verb, body.receipts, body)
         if (queue.settle(verb, body.receipt ?? '', body) === 'done') return { result: 'done' }
         throw new Refusal(410, 'GONE', 'the message was delivered again since then, or is finished in another way')
+      case 'POST pause':
+      case 'POST resume':
+        queue.isPaused = verb === 'pause'
+        return { paused: queue.isPaused }
       case 'POST throttles':
         return { throttles: [] }
       case 'POST redrive':

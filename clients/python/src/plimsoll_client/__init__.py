@@ -1,14 +1,14 @@
 """Publish jobs to a Plimsoll broker, and run workers."""
 
-from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, AsyncQueue
-from ._client import Client, Enqueued, Job, JobQueue, Queue
+from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, AsyncQueue, AsyncSubscription, AsyncTopic
+from ._client import Client, Enqueued, Job, JobQueue, Queue, Subscription, Topic
 from ._cron import ScheduledJob, ScheduleOptions
-from ._errors import Hold, PlimsollError, Reject, RetryLater
+from ._errors import Hold, MessagesDeleted, PlimsollError, Reject, RetryLater
 from ._groups import Call
 from ._hooks import Outgoing
 from ._message import DeadLetter, GroupCounts, Message, current_message
 from ._operations import Published
-from ._options import PublishOptions, QueueConfig, QueueSettings, WorkerOptions
+from ._options import Position, PublishOptions, QueueConfig, QueueSettings, SubscriptionSettings, TopicSettings, WorkerOptions
 from ._pacer import NotReady, Pacer
 from ._throttle import Limit, Throttle
 from ._worker import AsyncWorker, Worker
@@ -19,6 +19,8 @@ __all__ = [
     "AsyncJob",
     "AsyncJobQueue",
     "AsyncQueue",
+    "AsyncSubscription",
+    "AsyncTopic",
     "AsyncWorker",
     "Call",
     "Client",
@@ -30,10 +32,12 @@ __all__ = [
     "JobQueue",
     "Limit",
     "Message",
+    "MessagesDeleted",
     "NotReady",
     "Outgoing",
     "Pacer",
     "PlimsollError",
+    "Position",
     "PublishOptions",
     "Published",
     "Queue",
@@ -43,7 +47,11 @@ __all__ = [
     "RetryLater",
     "ScheduleOptions",
     "ScheduledJob",
+    "Subscription",
+    "SubscriptionSettings",
     "Throttle",
+    "Topic",
+    "TopicSettings",
     "Worker",
     "WorkerOptions",
     "current_message",

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from . import _cron, _io
 from ._cron import ScheduledJob, ScheduleOptions
 from ._follow_ups import within
 from ._groups import Call
-from ._jobs import BaseJob, Calls, FailureOptions, H, Registry, plans
+from ._jobs import DEFAULTS, BaseJob, Calls, FailureOptions, H, Registry, plans
 from ._message import Message, handled
 from ._operations import BaseClient, Operations, Published, State
-from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
+from ._options import Payload, Position, PublishOptions, QueueConfig, QueueSettings, SubscriptionSettings, TopicSettings, WorkerOptions
+from ._options import write_json_line, write_line, write_lines
 from ._throttle import Throttle
+from ._topics import REPLAY_MS, Replay, Tail, TopicOperations
 from ._values import Duration
 from ._worker import AsyncWorker, plan_for_handler
 
@@ -40,7 +43,10 @@ class AsyncClient(BaseClient):
         return AsyncQueue(Operations(self, name))
 
     def job_queue(self, name: str, *, throttles: Sequence[Throttle] = (), **settings: Unpack[QueueSettings]) -> AsyncJobQueue:
-        return AsyncJobQueue(Registry(self, name, throttles, settings))
+        return AsyncJobQueue(Registry(Operations(self, name, DEFAULTS, settings), throttles))
+
+    def topic(self, name: str, **settings: Unpack[TopicSettings]) -> AsyncTopic:
+        return AsyncTopic(TopicOperations(self, name, settings))
 
     def worker(self, *queues: AsyncJobQueue, **options: Unpack[WorkerOptions]) -> AsyncWorker:
         return AsyncWorker(plans([queue._registry for queue in queues], options))
@@ -55,18 +61,12 @@ class AsyncClient(BaseClient):
         await self.close()
 
 
-class AsyncQueue:
-    """As `Queue`."""
+class AsyncDestination:
+    """As `Destination`."""
 
     def __init__(self, operations: Operations) -> None:
         self.name = operations.name
         self._operations = operations
-
-    async def declare(self, **settings: Unpack[QueueConfig]) -> None:
-        await wait(self._operations.declare(settings))
-
-    async def update(self, **settings: Unpack[QueueConfig]) -> None:
-        await wait(self._operations.update(settings))
 
     async def publish(self, payload: Payload, **options: Unpack[PublishOptions]) -> Published:
         return await self._operations.publish_async(write_line(payload, options))
@@ -79,26 +79,11 @@ class AsyncQueue:
     ) -> list[Published]:
         return await self._operations.publish_all_async(write_lines(messages, options))
 
-    async def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
-        return await wait(self._operations.result(id, timeout_ms))
-
-    async def cancel(self, id: str, *, running: bool = False) -> bool:
-        return await wait(self._operations.cancel(id, running))
-
-    async def delete_message(self, id: str) -> bool:
-        return await wait(self._operations.delete_message(id))
-
-    async def message_status(self, id: str) -> dict[str, Any]:
-        return await wait(self._operations.message_status(id))
-
     async def status(self) -> dict[str, Any]:
         return await wait(self._operations.status())
 
     async def peek(self, limit: int = 32) -> list[Message]:
         return await wait(self._operations.peek(limit))
-
-    async def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
-        return await wait(self._operations.dead(after, limit))
 
     async def search(
         self,
@@ -111,18 +96,6 @@ class AsyncQueue:
     ) -> list[dict[str, Any]]:
         fields = {"text": text, "state": state, "correlation_id": correlation_id, "header": header}
         return await wait(self._operations.search(fields, limit))
-
-    async def run_now(self, id: str) -> bool:
-        return await wait(self._operations.run_now(id))
-
-    async def trace(self, id: str) -> str | None:
-        return await wait(self._operations.trace(id))
-
-    async def dead_groups(self) -> list[dict[str, Any]]:
-        return await wait(self._operations.dead_groups())
-
-    async def redrive(self, ids: Iterable[str] | None = None) -> int:
-        return await wait(self._operations.redrive(ids))
 
     async def set_schedule(self, name: str, payload: Payload = "", **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
         return await wait(_cron.put(self._operations, name, write_line(payload, _cron.message_options(options)), options))
@@ -144,6 +117,43 @@ class AsyncQueue:
 
     async def delete_schedule(self, name: str) -> bool:
         return await wait(_cron.delete(self._operations, name))
+
+
+class AsyncQueue(AsyncDestination):
+    """As `Queue`."""
+
+    async def declare(self, **settings: Unpack[QueueConfig]) -> None:
+        await wait(self._operations.declare(settings))
+
+    async def update(self, **settings: Unpack[QueueConfig]) -> None:
+        await wait(self._operations.update(settings))
+
+    async def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
+        return await wait(self._operations.result(id, timeout_ms))
+
+    async def cancel(self, id: str, *, running: bool = False) -> bool:
+        return await wait(self._operations.cancel(id, running))
+
+    async def delete_message(self, id: str) -> bool:
+        return await wait(self._operations.delete_message(id))
+
+    async def message_status(self, id: str) -> dict[str, Any]:
+        return await wait(self._operations.message_status(id))
+
+    async def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
+        return await wait(self._operations.dead(after, limit))
+
+    async def run_now(self, id: str) -> bool:
+        return await wait(self._operations.run_now(id))
+
+    async def trace(self, id: str) -> str | None:
+        return await wait(self._operations.trace(id))
+
+    async def dead_groups(self) -> list[dict[str, Any]]:
+        return await wait(self._operations.dead_groups())
+
+    async def redrive(self, ids: Iterable[str] | None = None) -> int:
+        return await wait(self._operations.redrive(ids))
 
     def worker(self, handler: Callable[[Message], object], **options: Unpack[WorkerOptions]) -> AsyncWorker:
         """An async handler runs on the event loop of `run`, and any other in a thread."""
@@ -217,6 +227,44 @@ class AsyncJobQueue(AsyncQueue):
         self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]
     ) -> AsyncEnqueued[Any]:
         return AsyncEnqueued(self._operations, await self._operations.publish_async(self._registry.write(name, arguments, options, unique)))
+
+
+class AsyncTopic(AsyncDestination):
+    """As `Topic`."""
+
+    def __init__(self, operations: Operations) -> None:
+        super().__init__(operations)
+        self._registry = Registry(operations)
+
+    async def declare(self, **settings: Unpack[TopicSettings]) -> None:
+        await wait(self._operations.declare(settings))
+
+    async def update(self, **settings: Unpack[TopicSettings]) -> None:
+        await wait(self._operations.update(settings))
+
+    async def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> Published:
+        return await self._operations.publish_async(self._registry.write(name, arguments, options))
+
+    def subscription(self, name: str, *, throttles: Sequence[Throttle] = (), **settings: Unpack[SubscriptionSettings]) -> AsyncSubscription:
+        return AsyncSubscription(Registry(TopicOperations(self._operations._client, name, settings, self._operations), throttles))
+
+    async def tail(self, start: Position = "latest") -> AsyncGenerator[Message, None]:
+        tail = Tail(self._operations, start)
+        while True:
+            for message in await wait(tail.next_page()):
+                yield message
+
+
+class AsyncSubscription(AsyncJobQueue):
+    """As `Subscription`."""
+
+    async def replay(self, since: Position, timeout_ms: Duration = REPLAY_MS) -> int:
+        replay = Replay(self._operations, since, timeout_ms)
+        try:
+            return await wait(replay.run())
+        finally:
+            # A cancellation may come now, or again.
+            await asyncio.shield(wait(replay.resume()))
 
 
 class AsyncJob(BaseJob, Generic[P, R, C]):

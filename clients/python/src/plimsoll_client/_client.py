@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 
 from . import _cron
 from ._cron import ScheduledJob, ScheduleOptions
 from ._groups import Call
-from ._jobs import BaseJob, Calls, FailureOptions, H, Registry, plans
+from ._jobs import DEFAULTS, BaseJob, Calls, FailureOptions, H, Registry, plans
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
-from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
+from ._options import Payload, Position, PublishOptions, QueueConfig, QueueSettings, SubscriptionSettings, TopicSettings, WorkerOptions
+from ._options import write_json_line, write_line, write_lines
 from ._throttle import Throttle
+from ._topics import REPLAY_MS, Replay, Tail, TopicOperations
 from ._values import Duration
 from ._waits import block
 from ._worker import Worker, plan_for_handler
@@ -34,7 +36,11 @@ class Client(BaseClient):
 
     def job_queue(self, name: str, *, throttles: Sequence[Throttle] = (), **settings: Unpack[QueueSettings]) -> JobQueue:
         """Returns a queue for named jobs, without a request. Its first use creates it, with back-off, results and `settings`."""
-        return JobQueue(Registry(self, name, throttles, settings))
+        return JobQueue(Registry(Operations(self, name, DEFAULTS, settings), throttles))
+
+    def topic(self, name: str, **settings: Unpack[TopicSettings]) -> Topic:
+        """Returns a topic, without a request. Its first use creates it, with `settings`."""
+        return Topic(TopicOperations(self, name, settings))
 
     def worker(self, *queues: JobQueue, **options: Unpack[WorkerOptions]) -> Worker:
         """Returns a worker for all jobs of these queues. `Worker.run` starts it."""
@@ -51,20 +57,12 @@ class Client(BaseClient):
         self.close()
 
 
-class Queue:
-    """One queue. `Client.queue` makes one."""
+class Destination:
+    """The calls that queues and topics share."""
 
     def __init__(self, operations: Operations) -> None:
         self.name = operations.name
         self._operations = operations
-
-    def declare(self, **settings: Unpack[QueueConfig]) -> None:
-        """Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter."""
-        block(self._operations.declare(settings))
-
-    def update(self, **settings: Unpack[QueueConfig]) -> None:
-        """Changes these settings, and no others. None stands for the default."""
-        block(self._operations.update(settings))
 
     def publish(self, payload: Payload, **options: Unpack[PublishOptions]) -> Published:
         """Returns when the message is on the broker's disk. After a refusal it waits, and tries again until the timeout."""
@@ -80,22 +78,6 @@ class Queue:
         """Publishes payloads, or pairs of a payload and its options. If any fails, it raises that error, with `results` for all."""
         return self._operations.publish_all(write_lines(messages, options))
 
-    def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
-        """Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT."""
-        return block(self._operations.result(id, timeout_ms))
-
-    def cancel(self, id: str, *, running: bool = False) -> bool:
-        """Deletes a ready, delayed or dead message, and with `running` stops one in flight. Returns False for any other."""
-        return block(self._operations.cancel(id, running))
-
-    def delete_message(self, id: str) -> bool:
-        """As `cancel` with `running`, but it also deletes a finished message's outcome, result and stack trace."""
-        return block(self._operations.delete_message(id))
-
-    def message_status(self, id: str) -> dict[str, Any]:
-        """A message's `state`, `attempts`, last `error`, `progress` and `cancelling`, or `how` it has finished. It does not wait."""
-        return block(self._operations.message_status(id))
-
     def status(self) -> dict[str, Any]:
         """The queue as the HTTP API shows it, with `messages`, `totals` and `settings`."""
         return block(self._operations.status())
@@ -103,10 +85,6 @@ class Queue:
     def peek(self, limit: int = 32) -> list[Message]:
         """The next ready messages, at most 32, without leasing them."""
         return block(self._operations.peek(limit))
-
-    def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
-        """Dead messages by id, at most 1,000, each with its `id`, `reason` and `error`."""
-        return block(self._operations.dead(after, limit))
 
     def search(
         self,
@@ -120,22 +98,6 @@ class Queue:
         """Lists or searches messages and kept outcomes, each with its `id`, `state` and `error`. `header` is NAME or NAME:VALUE."""
         fields = {"text": text, "state": state, "correlation_id": correlation_id, "header": header}
         return block(self._operations.search(fields, limit))
-
-    def run_now(self, id: str) -> bool:
-        """Makes a delayed or retrying message ready. Returns False if it is in another state."""
-        return block(self._operations.run_now(id))
-
-    def trace(self, id: str) -> str | None:
-        """The stack trace of a message's last failure, while the broker keeps it."""
-        return block(self._operations.trace(id))
-
-    def dead_groups(self) -> list[dict[str, Any]]:
-        """Dead messages by error, the largest group first, each with its `group`, `reason` and `count`."""
-        return block(self._operations.dead_groups())
-
-    def redrive(self, ids: Iterable[str] | None = None) -> int:
-        """Makes these dead messages ready again, or all of them. Returns how many."""
-        return block(self._operations.redrive(ids))
 
     def set_schedule(self, name: str, payload: Payload = "", **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
         """Creates or replaces a schedule, which publishes this message at each due time. The same one again changes nothing."""
@@ -164,6 +126,54 @@ class Queue:
     def delete_schedule(self, name: str) -> bool:
         """Returns False if there was none. Its messages stay."""
         return block(_cron.delete(self._operations, name))
+
+
+class Queue(Destination):
+    """One queue. `Client.queue` makes one."""
+
+    def declare(self, **settings: Unpack[QueueConfig]) -> None:
+        """Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter."""
+        block(self._operations.declare(settings))
+
+    def update(self, **settings: Unpack[QueueConfig]) -> None:
+        """Changes these settings, and no others. None stands for the default."""
+        block(self._operations.update(settings))
+
+    def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
+        """Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT."""
+        return block(self._operations.result(id, timeout_ms))
+
+    def cancel(self, id: str, *, running: bool = False) -> bool:
+        """Deletes a ready, delayed or dead message, and with `running` stops one in flight. Returns False for any other."""
+        return block(self._operations.cancel(id, running))
+
+    def delete_message(self, id: str) -> bool:
+        """As `cancel` with `running`, but it also deletes a finished message's outcome, result and stack trace."""
+        return block(self._operations.delete_message(id))
+
+    def message_status(self, id: str) -> dict[str, Any]:
+        """A message's `state`, `attempts`, last `error`, `progress` and `cancelling`, or `how` it has finished. It does not wait."""
+        return block(self._operations.message_status(id))
+
+    def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
+        """Dead messages by id, at most 1,000, each with its `id`, `reason` and `error`."""
+        return block(self._operations.dead(after, limit))
+
+    def run_now(self, id: str) -> bool:
+        """Makes a delayed or retrying message ready. Returns False if it is in another state."""
+        return block(self._operations.run_now(id))
+
+    def trace(self, id: str) -> str | None:
+        """The stack trace of a message's last failure, while the broker keeps it."""
+        return block(self._operations.trace(id))
+
+    def dead_groups(self) -> list[dict[str, Any]]:
+        """Dead messages by error, the largest group first, each with its `group`, `reason` and `count`."""
+        return block(self._operations.dead_groups())
+
+    def redrive(self, ids: Iterable[str] | None = None) -> int:
+        """Makes these dead messages ready again, or all of them. Returns how many."""
+        return block(self._operations.redrive(ids))
 
     def worker(self, handler: Callable[[Message], object], **options: Unpack[WorkerOptions]) -> Worker:
         """Returns a worker that calls `handler` in threads of its own, and extends the lease meanwhile. `Worker.run` starts it.
@@ -241,6 +251,54 @@ class JobQueue(Queue):
     ) -> Enqueued[Any]:
         """Publishes a job whose code this program does not have."""
         return Enqueued(self._operations, self._operations.publish(self._registry.write(name, arguments, options, unique)))
+
+
+class Topic(Destination):
+    """Keeps its messages, so that each subscription gets all of them. `Client.topic` makes one."""
+
+    def __init__(self, operations: Operations) -> None:
+        super().__init__(operations)
+        self._registry = Registry(operations)
+
+    def declare(self, **settings: Unpack[TopicSettings]) -> None:
+        """As `Queue.declare`."""
+        block(self._operations.declare(settings))
+
+    def update(self, **settings: Unpack[TopicSettings]) -> None:
+        """As `Queue.update`."""
+        block(self._operations.update(settings))
+
+    def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> Published:
+        """Publishes a job. Each subscription runs its own job of this name, and needs one."""
+        return self._operations.publish(self._registry.write(name, arguments, options))
+
+    def subscription(self, name: str, *, throttles: Sequence[Throttle] = (), **settings: Unpack[SubscriptionSettings]) -> Subscription:
+        """Returns a subscription, without a request. Its worker or `declare` creates it, and the topic if that is missing."""
+        return Subscription(Registry(TopicOperations(self._operations._client, name, settings, self._operations), throttles))
+
+    def tail(self, start: Position = "latest") -> Generator[Message, None, None]:
+        """Yields each message once, in order, and waits for more, also through outages. Fails with `MessagesDeleted` at a gap.
+
+        The first iteration finds the start. The broker stores nothing about a tail, and keeps no message for it.
+        """
+        tail = Tail(self._operations, start)
+        while True:
+            yield from block(tail.next_page())
+
+
+class Subscription(JobQueue):
+    """A job queue that gets each message of a topic. `Topic.subscription` makes one."""
+
+    def replay(self, since: Position, timeout_ms: Duration = REPLAY_MS) -> int:
+        """Delivers all messages from this position on again, and returns how many. Fails with `MessagesDeleted` if some are gone.
+
+        It pauses the subscription, and waits at most `timeout_ms` for its running jobs. It ends that pause also after an exception.
+        """
+        replay = Replay(self._operations, since, timeout_ms)
+        try:
+            return block(replay.run())
+        finally:
+            block(replay.resume())
 
 
 class Job(BaseJob, Generic[P, R]):

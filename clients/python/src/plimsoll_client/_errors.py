@@ -34,6 +34,15 @@ class PlimsollError(Exception):
         return f"{text} (the request may have taken effect)" if self.outcome_unknown else text
 
 
+class MessagesDeleted(PlimsollError):
+    """A tail or a replay has asked for messages that the topic no longer has."""
+
+    @property
+    def first_id(self) -> str:
+        """The position from which you can go on."""
+        return str(self.details["first_id"])
+
+
 def copied(error: PlimsollError) -> PlimsollError:
     """Each caller whose message was in a failed request gets an error of its own."""
     own = copy.copy(error)

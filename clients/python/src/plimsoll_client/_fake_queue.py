@@ -103,12 +103,17 @@ def _content(fields: Fields) -> object:
 class FakeQueue:
     def __init__(self, name: str, settings: Fields) -> None:
         self.name, self.settings = name, {**SETTINGS, **settings}
+        self.is_paused = False
         self._now_ms = self._held_until_ms = 0.0
         self._all: dict[str, Stored] = {}
         self._open: dict[str, Stored] = {}
         self._last_steps: list[Stored] = []
         self._keys: dict[str, tuple[Stored, Fields, float]] = {}
         self._totals = Counter(dict.fromkeys(("published", "delivered", "acked", "nacked", "expired", "dead"), 0))
+
+    def completed(self, asked: Fields) -> Fields:
+        """A declaration or a change, with the fields of `topic` or `subscription` that it leaves out."""
+        return asked
 
     def set_time(self, now_ms: float) -> None:
         self._now_ms = now_ms
@@ -198,7 +203,7 @@ class FakeQueue:
 
     def receive(self, most: int, lease_ms: int | None) -> list[Fields]:
         running = [key for stored in self._in_state("in_flight") if (key := self._unique_key(stored.fields))]
-        ready = self.peek(len(self._open) if running else most) if self._now_ms >= self._held_until_ms else []
+        ready = self.peek(len(self._open) if running else most) if self._now_ms >= self._held_until_ms and not self.is_paused else []
         messages = [message for message in ready if self._unique_key(message) not in running][:most]
         lease_ms = lease_ms or self.settings["lease_ms"]
         for message in messages:
@@ -305,7 +310,8 @@ class FakeQueue:
     def status(self) -> Fields:
         counts = {state: len(self._in_state(state)) for state in ("ready", "delayed", "in_flight", "dead")}
         depth = counts["ready"] + counts["in_flight"]
-        return {"name": self.name, "settings": self.settings, "messages": counts, "depth": depth, "totals": dict(self._totals)}
+        figures = {"messages": counts, "depth": depth, "totals": dict(self._totals)}
+        return {"name": self.name, "paused": self.is_paused, "settings": self.settings, **figures}
 
     def _after(self, delay_ms: float) -> float:
         """What is ready stays so, even if a test sets the clock back."""

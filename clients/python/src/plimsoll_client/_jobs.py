@@ -19,7 +19,7 @@ from ._handler import Route, UnknownJob, check_handler
 from ._hooks import FailureHook, check_hooks
 from ._io import write_warning
 from ._message import Message, handled, standing_in
-from ._operations import BaseClient, Operations
+from ._operations import Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, refuse_unknown, write_json_line
 from ._repeats import Bulk
 from ._throttle import Throttle
@@ -62,8 +62,8 @@ class Registry:
     found: ClassVar[list["Registry"] | None] = None
     """While the worker command imports modules: the queues that get jobs."""
 
-    def __init__(self, client: BaseClient, name: str, throttles: Sequence[Throttle], settings: Mapping[str, Any]) -> None:
-        self.queue = Operations(client, name, DEFAULTS, settings)
+    def __init__(self, queue: Operations, throttles: Sequence[Throttle] = ()) -> None:
+        self.queue = queue
         self._throttles = throttles
         self._routes: dict[str | None, Route] = {}
         self._fields: dict[str, Fields] = {}
@@ -111,6 +111,8 @@ class Registry:
         self._routes[name] = route
 
     def _ask_for_unique_key(self) -> None:
+        if self.queue.kind != "queue":
+            raise ValueError(f"a {self.queue.kind} cannot have unique jobs")
         if UNIQUE_PART not in self.queue.settings.setdefault("unique_key", [UNIQUE_PART]):
             raise ValueError(f"queue {self.queue.name!r} has a unique_key of its own, so its jobs cannot be unique by their arguments")
 

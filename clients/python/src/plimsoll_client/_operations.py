@@ -153,6 +153,8 @@ class BaseClient:
 
 
 class Operations:
+    kind = "queue"
+
     def __init__(
         self, client: BaseClient, name: str, defaults: Mapping[str, Any] | None = None, settings: Mapping[str, Any] | None = None
     ) -> None:
@@ -203,9 +205,16 @@ class Operations:
         self._log_differences(current)
         return current
 
+    def declaration(self, named: Mapping[str, object]) -> dict[str, Any]:
+        return self._nested({**self._defaults, **self.settings, **named})
+
+    def _nested(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """As the broker has them."""
+        return dict(settings)
+
     async def _put(self, named: Mapping[str, object]) -> Any:
         try:
-            return await self.ask("PUT", "", {**self._defaults, **self.settings, **named}, "result")
+            return await self.ask("PUT", "", self.declaration(named), "result")
         except PlimsollError as conflict:
             # A token that may not change the queue gets 403 for other settings.
             if conflict.code not in ("QUEUE_EXISTS", "FORBIDDEN"):
@@ -215,7 +224,7 @@ class Operations:
             except PlimsollError:
                 raise conflict from None
         # Another worker that starts may change the queue meanwhile, so a needless second PUT could fail.
-        return await self.ask("PUT", "", {**current, **named}, "result") if named else {"settings": current}
+        return await self.ask("PUT", "", self._nested({**current, **named}), "result") if named else {"settings": current}
 
     async def create_if_missing(self) -> dict[str, Any]:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
@@ -281,7 +290,7 @@ class Operations:
 
     async def update(self, settings: Mapping[str, Any]) -> None:
         # In a merge patch, null stands for the default.
-        await self.ask("PATCH", "", {**dict.fromkeys(settings), **write_settings(settings)}, "result")
+        await self.ask("PATCH", "", self._nested({**dict.fromkeys(settings), **write_settings(settings)}), "result")
 
     async def status(self) -> dict[str, Any]:
         return await self.send(Request(self.path, b"", "settings", "GET"))

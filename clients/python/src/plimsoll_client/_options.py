@@ -11,6 +11,8 @@ from ._throttle import KeyPart, Throttle, write_throttles
 from ._values import Duration, delay_until, encode_request, request_fields, to_json
 
 Payload = str | bytes
+Position = str | int | datetime
+"""A place in a topic: "earliest", "latest", an id, or a time with a time zone."""
 
 UNIQUE_PART = {"header": "plimsoll-unique"}
 
@@ -67,6 +69,27 @@ class QueueConfig(QueueSettings, total=False):
 
     throttles: Sequence[Throttle | Mapping[str, object]] | None
     """A mapping has the fields of the HTTP API, among them `only`."""
+    when_behind: Literal["hold", "skip"] | None
+    """Only for a subscription."""
+
+
+class TopicSettings(TypedDict, total=False):
+    retention_ms: Duration | None
+    """7 days by default, and 0 for no limit."""
+    retention_bytes: int | None
+    when_disk_low: Literal["keep", "shrink"] | None
+    data_dir: int
+    on_enqueue: str | None
+    max_payload_bytes: int
+    webhook: Webhook | None
+
+
+class SubscriptionSettings(QueueSettings, total=False):
+    """The broker refuses those of a queue that are about publishes or results."""
+
+    start: Position
+    """Its first message, by default the oldest. It counts only when the subscription is created."""
+    when_behind: Literal["hold", "skip"]
 
 
 class PublishOptions(TypedDict, total=False):

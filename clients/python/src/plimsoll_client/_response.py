@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ._errors import PlimsollError
+from ._errors import MessagesDeleted, PlimsollError
 from ._rate_headers import retry_after_ms
 
 
@@ -32,7 +32,7 @@ def read_response(status: int, headers: Mapping[str, str], body: bytes, field: s
 
 
 def read_error(status: int, fields: Mapping[str, Any], request_id: str | None = None) -> PlimsollError:
-    error = PlimsollError(fields["code"], fields["message"], status)
+    error = (MessagesDeleted if fields["code"] == "MESSAGES_DELETED" else PlimsollError)(fields["code"], fields["message"], status)
     error.outcome_unknown = status >= 500 and status != 503
     error.retry_after_ms = fields.get("retry_after_ms")
     error.request_id = fields.get("request_id", request_id)

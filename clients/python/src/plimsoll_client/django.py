@@ -7,7 +7,7 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Generic, ParamSpec, overload
 
-from ._client import Job, Queue
+from ._client import Destination, Job
 from ._errors import PlimsollError
 from ._follow_ups import is_hurried, publishing_job
 from ._groups import Call
@@ -41,9 +41,9 @@ class DjangoTable(Table):
 @overload
 def outbox(target: Job[P, Any], *, using: str | None = None) -> JobOutbox[P, None]: ...
 @overload
-def outbox(target: Queue, *, using: str | None = None) -> QueueOutbox[None]: ...
-def outbox(target: Job[P, Any] | Queue, *, using: str | None = None) -> Any:
-    """The job or queue, writing to the outbox of the database `using`. Its messages are committed with the transaction's other rows."""
+def outbox(target: Destination, *, using: str | None = None) -> QueueOutbox[None]: ...
+def outbox(target: Job[P, Any] | Destination, *, using: str | None = None) -> Any:
+    """The job, queue or topic, writing to the outbox of the database `using`. Its messages commit with the transaction's other rows."""
     return JobOutbox(target, DjangoTable(using)) if isinstance(target, BaseJob) else QueueOutbox(target, DjangoTable(using))
 
 

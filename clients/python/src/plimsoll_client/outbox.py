@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from ._async_client import AsyncJob, AsyncQueue
-from ._client import Job, Queue
+from ._async_client import AsyncDestination, AsyncJob
+from ._client import Destination, Job
 from ._groups import Call, Group
 from ._hooks import publish_through, publish_through_async
 from ._jobs import BaseJob, Calls
@@ -40,7 +40,7 @@ class BaseOutbox(Generic[Done]):
         queue, table, hooks = self._queue, self._table, self._queue._client.around_enqueue
 
         def rows(changed: Sequence[Line]) -> Rows:
-            return Rows(queue.name, {**queue._defaults, **queue.settings, **settings} or None, make_rows(changed))
+            return Rows(queue.name, queue.declaration(settings) or None, make_rows(changed))
 
         if not table.is_async:
             return cast(Done, publish_through(hooks, queue.name, lines, lambda changed: table.insert(rows(changed))))
@@ -68,9 +68,9 @@ class JobOutbox(BaseOutbox[Done], Generic[P, Done]):
 
 
 class QueueOutbox(BaseOutbox[Done]):
-    """Has the calls of a queue that publish. They return nothing."""
+    """Has the calls of a queue or topic that publish. They return nothing."""
 
-    def __init__(self, queue: Queue | AsyncQueue, table: Table) -> None:
+    def __init__(self, queue: Destination | AsyncDestination, table: Table) -> None:
         super().__init__(queue._operations, table)
         self._registry = getattr(queue, "_registry", None)
 
@@ -88,7 +88,7 @@ class QueueOutbox(BaseOutbox[Done]):
     ) -> Done:
         """For a job whose code this program does not have."""
         if not self._registry:
-            raise TypeError("only a queue from job_queue() has named jobs")
+            raise TypeError("only a topic or a queue from job_queue() has named jobs")
         return self._store([self._registry.write(name, arguments, options, unique)])
 
 
@@ -97,12 +97,14 @@ def outbox(  # type: ignore[overload-overlap]
     target: Job[P, Any] | AsyncJob[P, Any, Any], connection: AsyncConnection
 ) -> JobOutbox[P, Awaitable[None]]: ...
 @overload
-def outbox(target: Queue | AsyncQueue, connection: AsyncConnection) -> QueueOutbox[Awaitable[None]]: ...  # type: ignore[overload-overlap]
+def outbox(  # type: ignore[overload-overlap]
+    target: Destination | AsyncDestination, connection: AsyncConnection
+) -> QueueOutbox[Awaitable[None]]: ...
 @overload
 def outbox(target: Job[P, Any], connection: object) -> JobOutbox[P, None]: ...
 @overload
-def outbox(target: Queue, connection: object) -> QueueOutbox[None]: ...
-def outbox(target: BaseJob | Queue | AsyncQueue, connection: object) -> Any:
-    """The job or queue, writing through a connection or cursor of psycopg, or a connection or session of SQLAlchemy."""
+def outbox(target: Destination, connection: object) -> QueueOutbox[None]: ...
+def outbox(target: BaseJob | Destination | AsyncDestination, connection: object) -> Any:
+    """The job, queue or topic, writing through a connection or cursor of psycopg, or a connection or session of SQLAlchemy."""
     table = Table(connection)
     return JobOutbox(target, table) if isinstance(target, BaseJob) else QueueOutbox(target, table)

@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl, unquote
 from ._django import is_in_transaction
 from ._fake_queue import SETTINGS, FakeQueue, Fields, Refusal, read_line
 from ._fake_schedule import FakeSchedule
+from ._fake_topic import FakeSubscription, FakeTopic
 from ._process import PerProcess, now_ms
 from ._rows import Rows, Table
 from ._transport import Transport
@@ -21,8 +22,9 @@ __all__ = ["FakeBroker"]
 class FakeBroker:
     """Inside `with FakeBroker():` all clients of the process use it, whatever their URLs.
 
-    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups,
-    cancelling and progress. It ignores throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups, topics,
+    cancelling and progress. It ignores throttles, limits of queues, TTLs, retention, fairness, ordering keys, scripts, dead-letter queues
+    and tokens.
     """
 
     def __init__(self, *, inline: bool | None = None) -> None:
@@ -51,6 +53,8 @@ class FakeBroker:
                 self._set_time(queue)
 
     def _set_time(self, queue: FakeQueue) -> float:
+        if isinstance(queue, FakeSubscription):
+            self._set_time(queue.topic)
         # Unlike the client's clock, this one follows a test that freezes or moves the time.
         unix_ms = time.time() * 1_000 + self._offset_ms
         queue.set_time(unix_ms)
@@ -58,12 +62,17 @@ class FakeBroker:
             schedule.set_time(unix_ms)
         return unix_ms
 
+    def _create_if_missing(self, name: str, settings: Fields) -> FakeQueue:
+        if name not in self._queues and (subscription := settings.get("subscription")):
+            self._queues[name] = FakeSubscription(name, settings, self._queues.get(subscription["topic"]))
+        return self._queues.setdefault(name, (FakeTopic if "topic" in settings else FakeQueue)(name, settings))
+
     def _relay(self, given: Rows) -> None:
         """Does at once what the relay does with committed rows of the outbox."""
         ids: dict[str | None, str] = {}
         with self._lock.get():
             if given.settings:
-                queue = self._queues.setdefault(given.queue, FakeQueue(given.queue, given.settings))
+                queue = self._create_if_missing(given.queue, given.settings)
                 queue.settings |= {name: given.settings[name] for name in ("unique_key", "groups") if name in given.settings}
             for message, key, member_of in given.rows:
                 if member_of:
@@ -80,7 +89,8 @@ class FakeBroker:
         path, _, query = target.removeprefix("/api/v1/queue/").partition("?")
         name, *below = path.split("/")
         lines = [json.loads(line) for line in content.splitlines()]
-        body = {**{key: value if key == "text" else json.loads(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
+        body: Fields = {key: value if key in ("text", "from") else json.loads(value) for key, value in parse_qsl(query)}
+        body |= lines[0] if lines else {}
         end_ms = now_ms() + body.get("wait_ms", 0)
         try:
             while True:
@@ -94,10 +104,11 @@ class FakeBroker:
 
     def _route(self, method: str, name: str, below: list[str], body: Fields, lines: list[Fields]) -> Fields:
         if method == "PUT" and not below:
-            self._queues.setdefault(name, FakeQueue(name, body))
+            self._create_if_missing(name, body)
         if not (queue := self._queues.get(name)):
             raise Refusal(404, "QUEUE_NOT_FOUND", f"there is no queue {name!r}")
         unix_ms = self._set_time(queue)
+        body = body if below else queue.completed(body)
         match method, *below:
             case ["PUT"]:
                 pairs = {key: {"is": queue.settings.get(key), "asked": value} for key, value in {**SETTINGS, **body}.items()}
@@ -124,6 +135,13 @@ class FakeBroker:
                 if queue.settle(verb, body["receipt"], body) != "done":
                     raise Refusal(410, "GONE", "the message was delivered again since then, or is finished in another way")
                 return {"result": "done"}
+            case ["POST", "pause" | "resume" as verb]:
+                queue.is_paused = verb == "pause"
+                return {"paused": queue.is_paused}
+            case ["POST", "replay"] if isinstance(queue, FakeSubscription):
+                return {"replayed": queue.replay(body["from"])}
+            case ["GET", "log"] if isinstance(queue, FakeTopic):
+                return queue.read(body["from"], body["max"])
             case ["POST", "throttles"]:
                 return {"throttles": []}
             case ["POST", "redrive"]:
