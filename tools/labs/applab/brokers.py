@@ -29,6 +29,17 @@ def reserve_port(stack: ExitStack) -> int:
     return int(port.getsockname()[1])
 
 
+def with_clock(stack: ExitStack, offset: str) -> str:
+    """A program that runs the broker with a clock that is off, by an offset such as +2h."""
+    # The command faketime would stand between a signal and the broker.
+    library = min(Path("/usr").glob("lib/*/faketime/libfaketimeMT.so.1"))
+    script = Path(stack.enter_context(tempfile.TemporaryDirectory()), "plimsoll")
+    variables = f"LD_PRELOAD='{library}' FAKETIME={offset} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1"
+    script.write_text(f'#!/bin/sh\n{variables} exec "{os.environ["PLIMSOLL"]}" "$@"\n')
+    script.chmod(0o755)
+    return str(script)
+
+
 def is_ready(url: str, ca_file: str | None = None) -> bool:
     with suppress(OSError), closing(Connection(url, None, ca_file, 30)) as connection:
         return connection.send("GET /readyz").status == 200

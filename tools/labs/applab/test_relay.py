@@ -14,7 +14,7 @@ from signal import SIGKILL, SIGTERM
 from urllib.request import ProxyHandler, build_opener
 
 import psycopg
-from brokers import Brokers, reserve_port
+from brokers import Brokers, reserve_port, with_clock
 from opentelemetry.sdk.trace import TracerProvider
 from plimsoll_client import Client
 from plimsoll_client.opentelemetry import instrument
@@ -30,7 +30,7 @@ names = (f"case{nth}" for nth in itertools.count())
 
 
 def setUpModule():
-    global server, brokers, schema
+    global stack, server, brokers, schema
     stack = unittest.enterModuleContext(ExitStack())
     server = stack.enter_context(closing(Postgres("the relay", listen_addresses="127.0.0.1", port=reserve_port(stack), autovacuum="off")))
     brokers = Brokers(stack, 1, None, PLIMSOLL)
@@ -199,6 +199,25 @@ class Rows(RelayCase):
         outbox(queue, self.database).publish("other content", key="own")
         self.leaves(relay, failed=1)
         self.assertEqual(payloads(self.take()), ["direct", "own"])
+
+    def test_a_topic_is_created_and_takes_messages_and_jobs(self):
+        orders, relay = self.client.topic(self.queue, retention_ms=3_600_000), self.relay()
+        outbox(orders, self.database).publish("first")
+        outbox(orders, self.database).enqueue("placed", {"order": 7})
+        outbox(orders, self.database).publish("delayed", delay_ms=600_000)
+        node = f"""
+            import {{ Client, outbox }} from 'plimsoll-client'
+            import pg from 'pg'
+            const database = new pg.Pool({{ connectionString: 'postgres://shop@127.0.0.1:{server.settings["port"]}/{self.name}' }})
+            await outbox(new Client().topic('{self.queue}-node', {{ retentionMs: 3_600_000 }}), database).enqueue('placed', 8)
+            await database.end()
+        """
+        subprocess.run(["node", "--input-type=module", "-e", node], cwd=os.environ["NODE_PROJECT"], check=True)
+        self.leaves(relay, failed=1)
+        for name, expected in ((self.queue, ["first", '{"order":7}']), (f"{self.queue}-node", ["8"])):
+            self.assertEqual(self.ask("GET", f"queue/{name}")["settings"]["topic"]["retention_ms"], 3_600_000)
+            self.client.topic(name).subscription(f"{name}-billing").declare()
+            self.assertEqual(payloads(self.take(len(expected), f"{name}-billing")), expected)
 
     def test_unique_jobs_in_a_new_queue_and_in_an_old_one(self):
         old, relay = f"{self.queue}-old", self.relay()
@@ -454,13 +473,7 @@ class Interrupted(RelayCase):
 
 class Crashes(Interrupted):
     def restart_broker_later(self, hours):
-        # The command faketime would stand between a signal and the broker.
-        library = min(Path("/usr").glob("lib/*/faketime/libfaketimeMT.so.1"))
-        script = Path(server.host, "later")
-        variables = f"LD_PRELOAD='{library}' FAKETIME=+{hours}h FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1"
-        script.write_text(f'#!/bin/sh\n{variables} exec "{PLIMSOLL}" "$@"\n')
-        script.chmod(0o755)
-        brokers.install(str(script))
+        brokers.install(with_clock(stack, f"+{hours}h"))
         brokers.restart(0, SIGKILL)
 
     def test_no_job_twice_after_a_crash_before_the_delete_and_a_long_outage(self):
