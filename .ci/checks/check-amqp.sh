@@ -21,7 +21,7 @@ cd "$ROOT/amqp/tests"
 case ${2:-} in
 differential)
     if rabbitmq; then
-        "$VENV/bin/python" -W ignore -m unittest differential differential_import
+        "$VENV/bin/python" -W ignore -m unittest differential differential_import differential_streams
     else
         skipped "AMQP beside RabbitMQ: it needs micromamba, and conda-forge"
     fi

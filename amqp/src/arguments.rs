@@ -3,7 +3,7 @@
 use crate::envelope::ttl_ms;
 use crate::exception::{Exception, PRECONDITION};
 use crate::wire::Table;
-use plimsoll_broker_core::api::{Band, Overflow, QueueSettings, QueueThrottle};
+use plimsoll_broker_core::api::{Band, Overflow, QueueSettings, QueueThrottle, TopicSettings};
 use plimsoll_broker_core::routing::{ARGUMENTS_MAX, Arguments, QueueFlags};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -22,18 +22,19 @@ const LETTER_KEY: &str = "x-dead-letter-routing-key";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const THROTTLES: &str = "x-throttles";
 const SINGLE_ACTIVE: &str = "x-single-active-consumer";
-const QUEUE_TYPE: &str = "x-queue-type";
+pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
+pub(crate) const STREAM: &str = "stream";
+const MAX_AGE: &str = "x-max-age";
+const SEGMENT_BYTES: &str = "x-stream-max-segment-size-bytes";
+pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
+pub(crate) const AN_AGE: &str = "an age such as 7D, in Y, M, D, h, m or s";
 /// The broker adds this: the prefix of the token that has declared a dead-letter exchange.
 pub(crate) const LETTER_PREFIX: &str = "x-plimsoll-prefix";
 /// And whose rate and quotas that token uses.
 pub(crate) const LETTER_PAYER: &str = "x-plimsoll-payer";
 
 /// They change what RabbitMQ or its plugins deliver.
-const UNSUPPORTED: [&str; 9] = [
-    "x-max-age",
-    "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes",
-    "x-stream-offset",
+const UNSUPPORTED: [&str; 5] = [
     "x-stream-filter",
     "x-stream-match-unfiltered",
     "x-message-deduplication",
@@ -41,8 +42,26 @@ const UNSUPPORTED: [&str; 9] = [
     "x-priority",
 ];
 
+const ONLY_FOR_STREAMS: [&str; 4] =
+    [MAX_AGE, SEGMENT_BYTES, "x-stream-filter-size-bytes", STREAM_OFFSET];
+
+pub(crate) const NOT_FOR_STREAMS: [&str; 10] = [
+    THROTTLES,
+    MESSAGE_TTL,
+    EXPIRES,
+    MAX_LENGTH,
+    OVERFLOW,
+    MAX_PRIORITY,
+    DELIVERY_LIMIT,
+    LETTER_EXCHANGE,
+    LETTER_KEY,
+    SINGLE_ACTIVE,
+];
+
 /// A later declaration that sends one of these must send the same value.
-const COMPARED: [&str; 10] = [
+const COMPARED: [&str; 12] = [
+    MAX_AGE,
+    SEGMENT_BYTES,
     THROTTLES,
     MESSAGE_TTL,
     EXPIRES,
@@ -69,9 +88,20 @@ pub(crate) fn arguments(table: &Table) -> Result<Arguments, Exception> {
 /// Checks the arguments of a consumer, and gives its own timeout.
 pub(crate) fn consumer_timeout(table: &Table) -> Result<Option<Duration>, Exception> {
     let mut all = table.json();
-    all.retain(|name, _| name == CONSUMER_TIMEOUT || UNSUPPORTED.contains(&&**name));
+    let checked = [&UNSUPPORTED[..], &ONLY_FOR_STREAMS, &[CONSUMER_TIMEOUT]].concat();
+    all.retain(|name, _| checked.contains(&&**name));
     let flags = QueueFlags { arguments: Arguments(all), ..QueueFlags::default() };
     Asked(&flags).check().map(|()| Asked(&flags).consumer_timeout())
+}
+
+/// An age such as `7D`, in milliseconds. As in RabbitMQ, a month has 30 days and a year 365.
+pub(crate) fn age_ms(text: &str) -> Option<u64> {
+    const DAY: u64 = 86_400;
+    let units = [('Y', 365 * DAY), ('M', 30 * DAY), ('D', DAY), ('h', 3_600), ('m', 60), ('s', 1)];
+    let (count, seconds) =
+        units.into_iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)))?;
+    let count = count.parse::<u64>().ok().filter(|count| *count > 0)?;
+    Some(count.saturating_mul(seconds * 1_000))
 }
 
 /// A list of throttles as over HTTP, or that as JSON text.
@@ -121,6 +151,19 @@ impl<'a> Asked<'a> {
 
     fn is_quorum(self) -> bool {
         self.text(QUEUE_TYPE) == Some("quorum")
+    }
+
+    pub(crate) fn is_stream(self) -> bool {
+        self.text(QUEUE_TYPE) == Some(STREAM)
+    }
+
+    /// What a stream keeps. As in RabbitMQ, it has no limit that was not asked for.
+    fn retention(self) -> TopicSettings {
+        TopicSettings {
+            retention_ms: self.text(MAX_AGE).and_then(age_ms).unwrap_or(0),
+            retention_bytes: self.max_bytes().unwrap_or(0),
+            ..TopicSettings::default()
+        }
     }
 
     pub(crate) fn has_single_consumer(self) -> bool {
@@ -183,6 +226,9 @@ impl<'a> Asked<'a> {
 
     /// Its first settings. Users expect the disk to be the only limit that they have not asked for.
     pub(crate) fn config(self) -> QueueSettings {
+        if self.is_stream() {
+            return QueueSettings { topic: Some(self.retention()), ..QueueSettings::default() };
+        }
         let (length, bytes) = (self.max_length(), self.max_bytes());
         let drops = length.or(bytes).is_some()
             && self.text(OVERFLOW).is_none_or(|mode| mode == "drop-head");
@@ -238,7 +284,7 @@ impl<'a> Asked<'a> {
         }
         for (name, allowed) in [
             (OVERFLOW, &["drop-head", "reject-publish", "reject-publish-dlx"][..]),
-            (QUEUE_TYPE, &["classic", "quorum"]),
+            (QUEUE_TYPE, &["classic", "quorum", STREAM]),
         ] {
             if self.get(name).is_some_and(|value| !allowed.iter().any(|one| value == one)) {
                 return refuse(name, &format!("expected {}", allowed.join(" or ")));
@@ -250,6 +296,12 @@ impl<'a> Asked<'a> {
             refuse(SINGLE_ACTIVE, "expected true or false")
         } else if let Some(name) = UNSUPPORTED.into_iter().find(is_set) {
             refuse(name, "not supported")
+        } else if let Some(name) =
+            ONLY_FOR_STREAMS.into_iter().find(is_set).filter(|_| !self.is_stream())
+        {
+            refuse(name, "only a stream has this argument")
+        } else if self.is_stream() {
+            self.check_stream()
         } else if let Err(why) = QueueThrottle::check_all(&self.throttles()?) {
             refuse(THROTTLES, &why)
         } else if !has_letters && self.get(LETTER_KEY).is_some() {
@@ -259,6 +311,21 @@ impl<'a> Asked<'a> {
         }
     }
 
+    fn check_stream(self) -> Result<(), Exception> {
+        let QueueFlags { durable, exclusive, auto_delete, .. } = *self.0;
+        let why = if !durable || exclusive || auto_delete {
+            "a stream must be durable, and neither exclusive nor auto-delete".to_owned()
+        } else if let Some(name) = NOT_FOR_STREAMS.into_iter().find(|name| self.get(name).is_some())
+        {
+            format!("{name}: a stream does not have this argument")
+        } else if self.get(MAX_AGE).is_some_and(|age| age.as_str().and_then(age_ms).is_none()) {
+            format!("{MAX_AGE}: expected {AN_AGE}")
+        } else {
+            return Ok(());
+        };
+        Err(PRECONDITION.because(why))
+    }
+
     /// Compares a declaration with the settings of a queue that was made over HTTP, and keeps them.
     pub(crate) fn check_settings(self, is: &QueueSettings, name: &str) -> Result<(), Exception> {
         let asked = self.config();
@@ -266,7 +333,13 @@ impl<'a> Asked<'a> {
         let has_length = is.max_ready == asked.max_ready;
         let has_bytes =
             is.max_ready_bytes == asked.max_ready_bytes && (has_length || is.max_ready_bytes > 0);
-        let compared = [
+        let of_topic = is.topic.zip(asked.topic).map(|(is, asked)| {
+            vec![
+                (MAX_AGE, "retention_ms", is.retention_ms == asked.retention_ms),
+                (MAX_BYTES, "retention_bytes", is.retention_bytes == asked.retention_bytes),
+            ]
+        });
+        let of_queue = vec![
             (MESSAGE_TTL, "message_ttl_ms", is.message_ttl_ms == asked.message_ttl_ms),
             (MAX_LENGTH, "max_ready", has_length || has(MAX_LENGTH, is.max_messages)),
             (MAX_BYTES, "max_ready_bytes", has_bytes || has(MAX_BYTES, is.max_bytes)),
@@ -274,8 +347,10 @@ impl<'a> Asked<'a> {
             (DELIVERY_LIMIT, "max_attempts", is.max_attempts == asked.max_attempts),
             (THROTTLES, "throttles", is.throttles == asked.throttles),
         ];
-        let differs =
-            compared.into_iter().find(|(of, _, is_same)| !is_same && self.get(of).is_some());
+        let differs = of_topic
+            .unwrap_or(of_queue)
+            .into_iter()
+            .find(|(of, _, is_same)| !is_same && self.get(of).is_some());
         differs.map_or(Ok(()), |(argument, setting, _)| {
             Err(PRECONDITION.because(format_args!(
                 "inequivalent arg '{argument}' for queue {name:?}: its setting {setting} differs"

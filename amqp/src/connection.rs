@@ -8,7 +8,7 @@ use crate::exception::{
 };
 use crate::handshake::{self, Accepted};
 use crate::input::{Input, Io, SMALL_BODY};
-use crate::link::{Arriving, CHANNELS_MIN, Link, PATIENCE, Shared, WAITING_MAX};
+use crate::link::{Arriving, CHANNELS_MIN, Link, PAGES_MAX, PATIENCE, Shared, WAITING_MAX};
 use crate::output::Output;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::workers::Membership;
@@ -163,6 +163,7 @@ pub(crate) async fn serve(
         left: Default::default(),
         owed: Default::default(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
+        pages: Arc::new(Semaphore::new(PAGES_MAX)),
     });
     link.shared.links.insert(&link);
     let (from, to) = tokio::io::split(io);

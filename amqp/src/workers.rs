@@ -43,6 +43,9 @@ pub(crate) enum Role {
 /// Queues that are served, each with jobs that are not settled.
 pub(crate) type Jobs = Vec<(QueueName, Vec<Seq>)>;
 
+/// The same, each with whether it has such jobs.
+type Served = BTreeMap<QueueName, bool>;
+
 #[derive(Debug, Default)]
 struct Consumed {
     /// A queue stays until the connection ends, because jobs still run after an early ack, and after their consumer is cancelled.
@@ -110,7 +113,7 @@ pub(crate) struct Membership {
     pub(crate) identity: Identity,
     consumed: Shared,
     /// When all nodes were last searched, and the queues that the worker served then.
-    found: Mutex<(Option<Instant>, BTreeSet<QueueName>)>,
+    found: Mutex<(Option<Instant>, Served)>,
 }
 
 impl Membership {
@@ -152,10 +155,14 @@ impl Membership {
     }
 
     pub(crate) fn note_found(&self, jobs: &Jobs) {
-        self.found.lock().1 = jobs.iter().map(|(queue, _)| queue.clone()).collect();
+        let mut served = Served::new();
+        for (queue, held) in jobs {
+            *served.entry(queue.clone()).or_default() |= !held.is_empty();
+        }
+        self.found.lock().1 = served;
     }
 
-    pub(crate) fn has_found(&self, test: impl FnOnce(&BTreeSet<QueueName>) -> bool) -> bool {
+    pub(crate) fn has_found(&self, test: impl FnOnce(&Served) -> bool) -> bool {
         let (searched, queues) = &*self.found.lock();
         searched.is_some_and(|at| at.elapsed() < FOUND_FOR) && test(queues)
     }

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from case import Case, letters_to, take
+from case import LONG, Case, letters_to, take
 from testkit import until
 
 # The variants of `Method`, by the test that holds them.
@@ -50,6 +50,19 @@ class Charges(Case):
             self.channel(password=self.manager).basic_publish("all", "", b"")
         self.acme.basic_publish("all", "", b"")
         self.assertEqual((self.copies(), self.left()), (3, 1))
+
+    def test_a_stream_costs_one_copy_however_many_read_it(self):
+        self.acme.queue_declare("log", durable=True, arguments={"x-queue-type": "stream"})
+        for name in ("one", "two"):
+            self.broker.ask("PUT", f"queue/{name}", subscription={"topic": "log"})
+        with self.refused(403, "publish"):
+            self.channel(password=self.manager).basic_publish("", "log", b"")
+        self.acme.basic_publish("", "log", b"0")
+        self.acme.basic_qos(prefetch_count=1)
+        self.assertEqual(next(self.acme.consume("log", arguments={"x-stream-offset": 0}, inactivity_timeout=LONG))[2], b"0")
+        self.assertEqual(([take(self.acme, name)[2] for name in ("one", "two")], self.left()), ([b"0", b"0"], 3))
+        with self.refused(403, "consume"):
+            self.channel(password=self.broker.create_token(rights=["publish"])["token"]).basic_consume("log", print)
 
     def test_a_transaction_pays_when_it_is_committed(self):
         manager, publisher = (self.connect(password=of).channel() for of in (self.manager, self.publisher))

@@ -78,7 +78,7 @@ class Import(Case):
     def test_what_cannot_move_is_listed_and_the_rest_is_taken(self):
         events = queue("events") | {"durable": False, "auto_delete": True}
         export = {
-            "queues": [queue("a"), queue("shop/a", "/"), queue("log", queue_type="stream"), queue("\x1b[2J"), events],
+            "queues": [queue("a"), queue("shop/a", "/"), queue("log", queue_type="other"), queue("\x1b[2J"), events],
             "exchanges": [{"vhost": "shop", "name": "hash", "type": "x-consistent-hash"}],
             "bindings": [binding("hash", "a"), binding("amq.topic", "events"), binding("amq.topic", "shop/a", "/")],
             "policies": [policy("broken", "(", {}), policy("unused", "none", {"expires": 1})],
@@ -110,6 +110,19 @@ class Again(Case):
             Import.apply(self, export := {"rabbit_version": version, "queues": queues})
             self.assertEqual([self.queue(f"shop/{one['name']}")["settings"]["max_attempts"] for one in queues], expected)
             self.assertIn("nothing differs", Import.apply(self, export))
+
+    def test_a_stream_gets_the_retention_of_its_policy(self):
+        def retention(definition):
+            return list(self.settings_after(definition, queue_type="stream", max_age="1m")["topic"].values())
+
+        self.assertCountEqual(retention({"max-age": "1h", "stream-max-segment-size-bytes": 9}), [3_600_000, 0, "keep"])
+        self.channel(vhost="shop").queue_declare("q", durable=True, arguments={"x-queue-type": "stream", "x-max-age": "1m"})
+        self.broker.ask("PATCH", "queue/shop%2Fq", topic={"when_disk_low": "shrink"})
+        self.assertCountEqual(retention({"max-length-bytes": 500}), [60_000, 500, "shrink"])
+        # RabbitMQ passes over a policy with a key that streams lack.
+        self.assertCountEqual(retention({"max-age": "1h", "message-ttl": 5}), [60_000, 500, "shrink"])
+        self.broker.ask("PUT", "queue/shop%2Fplain")
+        self.assertIn("a stream only in the file", Import.apply(self, {"queues": [queue("plain", queue_type="stream")]}, code=2))
 
     def test_what_no_argument_decides_stays(self):
         own = {"max_attempts": 3, "max_queue_depth": 50, "max_dead": 7, "max_messages": 9}

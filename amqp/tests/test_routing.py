@@ -91,7 +91,7 @@ class Routing(Case):
             (406, "'durable'", lambda of: of.queue_declare("a")),
             (406, "'type'", lambda of: of.exchange_declare("x")),
             (406, "not empty", lambda of: of.queue_delete("a", if_empty=True)),
-            (406, "classic or quorum", lambda of: of.queue_declare("s", arguments={"x-queue-type": "stream"})),
+            (406, "classic or quorum", lambda of: of.queue_declare("s", arguments={"x-queue-type": "other"})),
             (406, "expiration", lambda of: of.basic_publish("", "a", b"", BasicProperties(expiration="soon"))),
             (406, "user_id", lambda of: of.basic_publish("", "a", b"", BasicProperties(user_id="other"))),
             (406, "broker.amqp_payload_max", lambda of: of.basic_publish("", "a", bytes(17 << 20))),

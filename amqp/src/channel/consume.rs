@@ -1,39 +1,37 @@
 //! Consumers and `basic.get`.
 
 use super::settle::{Claim, Delivery};
-use super::{Channel, Done, RETRY};
-use crate::arguments::{Asked, THROTTLES, consumer_timeout, throttles};
+use super::source::{Fetched, Source, UNREAD_MAX};
+use super::tail::{self, Tail};
+use super::{Channel, Done};
+use crate::arguments::{Asked, STREAM_OFFSET, THROTTLES, consumer_timeout, throttles};
 use crate::celery;
 use crate::election::Candidate;
 use crate::envelope::Envelope;
 use crate::exception::{
     ACCESS_REFUSED, Exception, NOT_ALLOWED, PRECONDITION, RESOURCE_ERROR, is_no_queue, is_passing,
 };
-use crate::link::{CHANNELS_MIN, Link};
-use crate::memory::{LEASE, Lent, Turn};
-use crate::nodes::Question;
+use crate::link::CHANNELS_MIN;
+use crate::memory::Lent;
 use crate::queues::{Place, REPLY_TO, Site};
 use crate::wire::{self, Consume, Table, Value};
-use plimsoll_broker_core::api::{Declaration, Delivered, NewMessage, NoMessages, Receive};
+use plimsoll_broker_core::api::{Declaration, Delivered, NewMessage, NoMessages, Seq};
 use plimsoll_broker_core::broker::Received;
-use plimsoll_broker_core::name::{ConsumerName, QueueName};
-use plimsoll_broker_core::routing::{Host, QueueFlags};
-use plimsoll_broker_core::service::{Caller, Error, Operation};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::QueueFlags;
+use plimsoll_broker_core::service::Operation;
 use plimsoll_broker_core::share::{Charge, Use};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 /// Longer than a consumer that does not read can keep the memory for large messages.
 const MEMORY_WAIT: Duration = Duration::from_secs(60);
-/// No more messages are asked for while the client has not read so many bytes.
-const UNREAD_MAX: u64 = 64 << 10;
-/// Those that were asked for before go back only beyond this, because that costs as much as a delivery.
+/// Messages that were asked for below [`UNREAD_MAX`] go back only beyond this, because that costs as much as a delivery.
 const UNREAD_CEILING: u64 = 1 << 20;
 const CONSUMERS_MAX: usize = 1_000;
 /// About the memory of a consumer that waits.
@@ -42,24 +40,6 @@ const CONSUMER: u64 = 10 << 10;
 const WAIT: Duration = Duration::from_secs(10);
 /// The same without throttles on a single node, where asking again gains nothing and is all that an idle consumer costs.
 const LONG_WAIT: Duration = Duration::from_secs(60);
-
-/// A receive on another node is not dropped before it is so old. Its answer may be on its way, and would wait for the end of its leases.
-const ANSWER_WAIT: Duration = Duration::from_millis(100);
-
-/// Where deliveries come from, and how they are made.
-#[derive(Clone)]
-struct Source {
-    queue: QueueName,
-    site: Site,
-    host: Option<Host>,
-    no_ack: bool,
-    counts_deliveries: bool,
-    timeout: Option<Duration>,
-    consumer: Option<ConsumerName>,
-    throttles: Option<Declaration>,
-    /// If the queue has a single active consumer. It lasts until the last receive has ended.
-    candidate: Option<Arc<Candidate>>,
-}
 
 struct Consumer {
     _memory: Charge,
@@ -78,16 +58,6 @@ struct Consumer {
     asked: usize,
     /// Dropping it ends the receive that is under way.
     fetch: Option<oneshot::Sender<()>>,
-}
-
-pub(super) enum Fetched {
-    Stored(Received),
-    /// From the memory of another node.
-    Lent(Vec<Lent>),
-    /// A queue in this node's memory has messages.
-    Filled(Option<Turn>),
-    Deleted,
-    Failed(Error),
 }
 
 #[derive(Default)]
@@ -133,121 +103,17 @@ impl Consumers {
             1.. if !consumer.source.no_ack => usize::from(limit).saturating_sub(held),
             _ => usize::MAX,
         };
-        left(self.each, consumer.holds).min(left(self.shared(), self.hold))
+        // No queue limits what is held of a stream, and a prefetch can be taken back.
+        let most = if consumer.source.tail.is_some() { u16::MAX } else { 0 };
+        left(self.each, consumer.holds)
+            .min(left(self.shared(), self.hold))
+            .min(left(most, self.hold))
     }
 
     /// A delivery to this consumer was settled.
     pub(super) fn release(&mut self, id: u64) {
         self.hold -= 1;
         self.all.entry(id).and_modify(|consumer| consumer.holds -= 1);
-    }
-}
-
-impl Source {
-    /// As far as this node knows.
-    fn is_deleted(&self, link: &Link) -> bool {
-        match &self.site {
-            Site::Stored => !link.queues.service.has_queue(&self.queue),
-            Site::Here(memory) => memory.is_deleted(),
-            Site::There(_) => link.queues.host(&self.queue) != self.host,
-        }
-    }
-
-    fn is_remote(&self, link: &Link) -> bool {
-        match self.site {
-            Site::Stored => !link.queues.service.leads(&self.queue),
-            Site::Here(_) => false,
-            Site::There(_) => true,
-        }
-    }
-
-    /// Has the leader take back the channel's leases except those with these receipts, so that no later message passes them.
-    async fn close_gap(&self, link: &Link, receipts: Vec<String>) -> Result<(), Error> {
-        let Some(consumer) = self.consumer.clone() else { return Ok(()) };
-        let result = link.caller.return_lost_deliveries(&self.queue, consumer, receipts).await;
-        if result.is_err() {
-            sleep(RETRY).await;
-        }
-        result
-    }
-
-    /// The next messages for a consumer. None if it has left.
-    async fn next(
-        &self,
-        link: &Link,
-        (max, wait): (usize, Duration),
-        mut left: oneshot::Receiver<()>,
-    ) -> Option<Fetched> {
-        if let Some(candidate) = &self.candidate {
-            tokio::select! {
-                biased;
-                _ = &mut left => return None,
-                () = Box::pin(candidate.elected()) => {}
-            }
-        }
-        tokio::select! {
-            biased;
-            _ = &mut left => return None,
-            () = link.output.below(UNREAD_MAX) => {}
-        }
-        let begun = Instant::now();
-        let fetch = async {
-            let fetched = self.fetch(link, max, wait).await;
-            if matches!(&fetched, Fetched::Failed(error) if is_passing(error)) {
-                sleep(RETRY).await;
-            }
-            fetched
-        };
-        let left = async {
-            let _ = left.await;
-            if self.is_remote(link) {
-                sleep_until(begun + ANSWER_WAIT).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            fetched = fetch => Some(fetched),
-            () = left => None,
-        }
-    }
-
-    async fn fetch(&self, link: &Link, max: usize, wait: Duration) -> Fetched {
-        match &self.site {
-            Site::Here(_) if wait.is_zero() => return Fetched::Filled(None),
-            Site::Here(memory) => {
-                return memory
-                    .turn()
-                    .await
-                    .map_or(Fetched::Deleted, |of| Fetched::Filled(Some(of)));
-            }
-            Site::There(node) => {
-                let lent = link
-                    .queues
-                    .nodes
-                    .ask(*node, &self.queue, Question::Receive { max, wait })
-                    .await;
-                return lent.map_or_else(Fetched::Failed, |lent| {
-                    lent.map_or(Fetched::Deleted, Fetched::Lent)
-                });
-            }
-            Site::Stored => {}
-        }
-        let ask = Receive {
-            max,
-            wait,
-            lease: Some(LEASE),
-            consumer: self.consumer.clone(),
-            concurrency: None,
-        };
-        let receive = if self.candidate.is_some() { Caller::receive_once } else { Caller::receive };
-        match receive(&link.caller, &self.queue, ask, self.throttles.clone()).await {
-            Ok(mut received) => {
-                // This renews what has run out during a slow commit. The verdict is taken when they are sent.
-                poll_fn(|context| received.hand_off.poll_allowed(context)).await;
-                Fetched::Stored(received)
-            }
-            Err(error) => Fetched::Failed(error),
-        }
     }
 }
 
@@ -273,13 +139,29 @@ impl Channel {
             consumer,
             throttles: None,
             candidate: None,
+            tail: None,
         })
+    }
+
+    /// Checks a consumer of a stream, and finds its first message.
+    async fn tail(&mut self, source: &Source, arguments: &Table) -> Result<Tail, Exception> {
+        if self.consumers.each == 0 {
+            return Err(PRECONDITION.because(format_args!(
+                "queue {:?} is a stream, so its consumer needs a prefetch that is not global; send basic.qos first",
+                source.queue.as_str()
+            )));
+        } else if source.no_ack {
+            self.refuse_stream(&source.queue, "no-ack")?;
+        } else if arguments.get(THROTTLES).is_some() {
+            return Err(PRECONDITION.because("x-throttles: a stream cannot have throttles"));
+        }
+        Tail::start(&self.link.queues, &source.queue, arguments.get(STREAM_OFFSET)).await
     }
 
     /// Returns the consumer's tag.
     pub(super) async fn consume(
         &mut self,
-        Consume { queue, mut tag, no_ack, exclusive, arguments }: Consume,
+        Consume { queue, mut tag, no_ack, exclusive, mut arguments }: Consume,
     ) -> Result<String, Exception> {
         let link = Arc::clone(&self.link);
         if tag.is_empty() {
@@ -305,6 +187,10 @@ impl Channel {
             self.queue_name(&queue)?
         };
         let mut source = self.source(name, no_ack).await?;
+        if link.queues.is_stream(&source.queue) {
+            source.tail = Some(self.tail(&source, &arguments).await?);
+            arguments.remove(STREAM_OFFSET);
+        }
         source.timeout = consumer_timeout(&arguments)?.or(source.timeout);
         source.throttles =
             declaration(&arguments, &format!("amqp {} {} {id}", link.client, self.number))?;
@@ -327,7 +213,9 @@ impl Channel {
             ));
         }
         let place = link.queues.join(&source.queue, exclusive).await?;
-        link.join_workers(&source.queue);
+        if source.tail.is_none() {
+            link.join_workers(&source.queue);
+        }
         link.note_celery_name(&queue);
         source.candidate =
             is_single.then(|| Arc::new(link.shared.elections.nominate(&source.queue)));
@@ -518,6 +406,9 @@ impl Channel {
             Fetched::Stored(received) => Some(received.messages.len()),
             _ => None,
         };
+        if let (Fetched::Read(page), Some(consumer)) = (&fetched, self.consumers.all.get_mut(&id)) {
+            consumer.source.tail = Some(page.tail_after(credit));
+        }
         let count = match fetched {
             Fetched::Failed(error) if is_passing(&error) => 0,
             Fetched::Failed(error) if !is_no_queue(&error) => return Err(error.into()),
@@ -545,6 +436,7 @@ impl Channel {
 
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Exception> {
         let source = self.source(self.queue_name(queue)?, no_ack).await?;
+        self.refuse_stream(&source.queue, "basic.get")?;
         if !no_ack {
             self.link.join_workers(&source.queue);
         }
@@ -626,12 +518,21 @@ impl Channel {
                 };
                 received.messages.into_iter().map(lent).collect()
             }
+            Fetched::Read(page) => {
+                for message in page.messages().iter().take(max) {
+                    self.write(source, &message.content, (1, Some(message.seq)), to);
+                    let account = self.link.queues.service.memory_account();
+                    let _memory = account.charge(Use::Connections, tail::DELIVERY);
+                    hold(self, Claim::Read { stream: source.queue.clone(), _memory }, None, None);
+                }
+                Vec::new()
+            }
             Fetched::Lent(all) => all.into_iter().map(|lent| (None, lent)).collect(),
             _ => Vec::new(),
         };
         for (nth, (job, Lent { message, deliveries, receipt })) in leased.into_iter().enumerate() {
             if nth < max {
-                end = self.write(source, &message, deliveries, to);
+                end = self.write(source, &message, (deliveries, None), to);
                 hold(self, Claim::Leased(origin.clone(), receipt), end, job);
             } else {
                 self.unacked.unsent(origin.clone(), receipt);
@@ -641,7 +542,7 @@ impl Channel {
             for _ in 0..max.min(turn.as_ref().map_or(1, |of| of.max.min(128))) {
                 let next = if turn.is_some() { memory.pop() } else { memory.get() };
                 let Some(item) = next else { break };
-                end = self.write(source, &item.message, item.deliveries, to);
+                end = self.write(source, &item.message, (item.deliveries, None), to);
                 hold(
                     self,
                     Claim::Memory(source.queue.clone(), Arc::clone(memory), Box::new(item)),
@@ -668,7 +569,7 @@ impl Channel {
         &mut self,
         source: &Source,
         message: &NewMessage,
-        attempts: u32,
+        (attempts, id_in_stream): (u32, Option<Seq>),
         to: To<'_>,
     ) -> Option<u64> {
         let (terms, name) = (&self.link.terms, source.queue.as_str());
@@ -677,6 +578,10 @@ impl Channel {
         if source.counts_deliveries && attempts > 1 {
             let headers = envelope.properties.headers.get_or_insert_default();
             headers.set("x-delivery-count", Value::integer(i64::from(attempts) - 1));
+        }
+        if let Some(id) = id_in_stream {
+            let headers = envelope.properties.headers.get_or_insert_default();
+            headers.set(STREAM_OFFSET, Value::integer(tail::offset(id)));
         }
         self.send_content(&message.payload, |out| {
             let method = match to {

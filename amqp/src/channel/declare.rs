@@ -1,9 +1,10 @@
 //! Exchanges, queues and bindings: declared and deleted.
 
 use super::{Channel, RETRY_MAX};
-use crate::arguments::{Asked, LETTER_PAYER, LETTER_PREFIX, arguments};
+use crate::arguments::{Asked, LETTER_PAYER, LETTER_PREFIX, QUEUE_TYPE, STREAM, arguments};
 use crate::exception::{
-    ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
+    ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION, is_no_queue,
+    no_exchange,
 };
 use crate::link::{Link, Shared};
 use crate::marks::Mark;
@@ -58,9 +59,10 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
         link.caller.check(Operation::Publish, Some(name))?;
     }
     if asked.dead_letters().is_some() && !settings.dead_letter_expired {
-        link.caller
-            .change(name, serde_json::json!({ "dead_letter_expired": true, "max_dead": 0 }), None)
-            .await?;
+        // Nothing expires in a subscription, so it lacks that setting.
+        let patch =
+            serde_json::json!({ "dead_letter_expired": settings.is_queue(), "max_dead": 0 });
+        link.caller.change(name, patch, None).await?;
     }
     let drops = settings.overflow == Overflow::DropOldest && !settings.dead_letter_dropped;
     if asked.dead_letters().is_some() && drops {
@@ -69,7 +71,29 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
     Ok(())
 }
 
+fn check_type(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Exception> {
+    let is_stream = link.queues.is_stream(name);
+    if is_stream == asked.is_stream() || !link.queues.service.has_queue(name) {
+        return Ok(());
+    }
+    let (name, is) = (name.as_str(), if is_stream { "is" } else { "is not" });
+    Err(PRECONDITION.because(format_args!(
+        "inequivalent arg '{QUEUE_TYPE}' for queue {name:?}: it {is} a stream"
+    )))
+}
+
 impl Channel {
+    /// RabbitMQ closes the connection for these too.
+    pub(super) fn refuse_stream(&self, name: &QueueName, what: &str) -> Result<(), Exception> {
+        if !self.link.queues.is_stream(name) {
+            return Ok(());
+        }
+        Err(NOT_IMPLEMENTED.because(format_args!(
+            "queue {:?} is a stream, which does not support {what}",
+            name.as_str()
+        )))
+    }
+
     fn exchange(&self, name: &QueueName) -> Option<Exchange> {
         self.link.queues.service.topology(|topology| topology.exchange(name))
     }
@@ -199,7 +223,8 @@ impl Channel {
             return Ok(ready);
         }
         let summary = self.link.caller.show(name).await?.view.summary;
-        summary.trouble.map_or(Ok(summary.counts.ready), |why| {
+        let ready = summary.topic.map_or(summary.counts.ready, |topic| topic.messages);
+        summary.trouble.map_or(Ok(ready), |why| {
             Err(PRECONDITION
                 .because(format_args!("queue {:?} is unavailable: {why}", name.as_str())))
         })
@@ -294,7 +319,16 @@ impl Channel {
             prefix: link.terms.prefix.clone(),
             arguments: arguments(&declare.arguments)?,
         };
+        if queues.is_stream(name) {
+            let kind = flags.arguments.0.entry(QUEUE_TYPE.to_owned()).or_default();
+            if kind.is_null() {
+                *kind = STREAM.into();
+            }
+        }
         Asked(&flags).check()?;
+        if declare.name.is_empty() && Asked(&flags).is_stream() {
+            return Err(PRECONDITION.because("a stream needs a name"));
+        }
         queues.check_priorities().await;
         let config = Asked(&flags).config();
         flags.in_memory = Asked(&flags).fits_in_memory();
@@ -322,7 +356,8 @@ impl Channel {
         if flags.exclusive && link.caller.check(Operation::Manage, Some(name)).is_ok() {
             link.inherit(name);
         }
-        if !link.shared.lifetimes.exists(name, true).await? {
+        let has_existed = link.shared.lifetimes.exists(name, true).await?;
+        if !has_existed {
             if declare.name.starts_with("amq.") {
                 return Err(reserved(&declare.name));
             }
@@ -338,7 +373,11 @@ impl Channel {
             {
                 return Err(error.into());
             }
-        } else if queues.flags(name).is_none() && matches!(queues.site(name), Site::Stored) {
+        }
+        // Also for a new one, because another declaration may have come first.
+        check_type(link, name, Asked(&flags))?;
+        if has_existed && queues.flags(name).is_none() && matches!(queues.site(name), Site::Stored)
+        {
             adopt(link, name, Asked(&flags)).await?;
         }
         let check_owner = || {
@@ -370,6 +409,7 @@ impl Channel {
         let name = self.queue_name(queue)?;
         self.link.caller.check(Operation::ManageQueue, Some(&name))?;
         self.link.check_exists(&name).await?;
+        self.refuse_stream(&name, "queue.purge")?;
         match self.link.queues.site(&name) {
             Site::Here(memory) => Ok(memory.purge(Dropped::Purged)),
             Site::There(node) => {

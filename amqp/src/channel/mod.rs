@@ -8,6 +8,8 @@ mod lines;
 mod overflow;
 mod publish;
 mod settle;
+mod source;
+mod tail;
 mod transaction;
 mod work;
 
@@ -80,7 +82,7 @@ enum Done {
     Published(QueueName, Vec<overflow::PublishResult>),
     /// A full queue, and the queues whose room its consumers wait for.
     Awaits(QueueName, Vec<QueueName>),
-    Fetched(u64, Option<consume::Fetched>),
+    Fetched(u64, Option<source::Fetched>),
     /// The socket has taken the deliveries with these tags, which need no ack.
     Sent(Vec<u64>),
     /// With what is to be tried again.

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Seq, Verb};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Dropped;
+use plimsoll_broker_core::share::Charge;
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,11 @@ pub(super) enum Claim {
     /// With its receipt.
     Leased(Origin, String),
     Memory(QueueName, Arc<Memory>, Box<Item>),
+    /// From a stream. To settle it only gives its credit back.
+    Read {
+        stream: QueueName,
+        _memory: Charge,
+    },
 }
 
 pub(super) struct Delivery {
@@ -41,8 +47,15 @@ pub(super) struct Delivery {
 
 impl Delivery {
     const fn queue(&self) -> &QueueName {
-        let (Claim::Leased((queue, _), _) | Claim::Memory(queue, ..)) = &self.claim;
+        let (Claim::Leased((queue, _), _)
+        | Claim::Memory(queue, ..)
+        | Claim::Read { stream: queue, .. }) = &self.claim;
         queue
+    }
+
+    /// Whether its queue waits for its ack. That makes a worker of its connection.
+    const fn is_owed(&self) -> bool {
+        !self.no_ack && !matches!(self.claim, Claim::Read { .. })
     }
 }
 
@@ -140,7 +153,7 @@ impl Channel {
         if let Some(job) = delivery.job {
             self.link.worker.note_job(delivery.queue(), job, true);
         }
-        if !delivery.no_ack {
+        if delivery.is_owed() {
             *self.link.owed.lock().entry(delivery.queue().clone()).or_default() += 1;
         }
         self.unacked.by_tag.insert(self.unacked.count, delivery);
@@ -270,7 +283,7 @@ impl Channel {
     }
 
     fn end_delivery(&mut self, delivery: Delivery, outcome: Outcome) {
-        if !delivery.no_ack
+        if delivery.is_owed()
             && let Entry::Occupied(mut owed) = self.link.owed.lock().entry(delivery.queue().clone())
         {
             *owed.get_mut() -= 1;
@@ -299,6 +312,7 @@ impl Channel {
             Outcome::Reject => Settlement::As(Verb::Reject),
         };
         match claim {
+            Claim::Read { .. } => {}
             Claim::Leased(queue, receipt) => {
                 post(&mut self.unacked.outbox, queue, settlement, receipt)
             }

@@ -2,6 +2,7 @@
 
 use super::export::{Fields, Policy};
 use super::{Report, named};
+use crate::arguments::NOT_FOR_STREAMS;
 use fancy_regex::Regex;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ const LIMITS: [&str; 6] = [
     "consumer-timeout",
 ];
 /// So are these, but an argument holds over a policy.
-const CHOICES: [&str; 3] = ["overflow", "dead-letter-exchange", "dead-letter-routing-key"];
+const CHOICES: [&str; 4] =
+    ["max-age", "overflow", "dead-letter-exchange", "dead-letter-routing-key"];
 pub(super) const ALTERNATE: &str = "alternate-exchange";
 
 /// RabbitMQ passes over a whole policy that has a key of another type of queue.
@@ -40,12 +42,17 @@ fn only_for(key: &str) -> Option<&'static str> {
     }
 }
 
+fn suits(key: &str, kind: &str) -> bool {
+    only_for(key).is_none_or(|only| only == kind)
+        && !(kind == "streams" && NOT_FOR_STREAMS.contains(&&*format!("x-{key}")))
+}
+
 fn is_argument(key: &str) -> bool {
     LIMITS.contains(&key) || CHOICES.contains(&key)
 }
 
 fn is_about_storage(key: &str) -> bool {
-    ["ha-", "queue-", "max-in-memory-"].iter().any(|begin| key.starts_with(begin))
+    ["ha-", "queue-", "stream-", "max-in-memory-"].iter().any(|begin| key.starts_with(begin))
         || ["target-group-size", "initial-cluster-size", "dead-letter-strategy"].contains(&key)
 }
 
@@ -56,7 +63,8 @@ fn winner<'a>(key: &str, preferred: &'a Value, other: &'a Value) -> &'a Value {
 }
 
 /// The arguments that a definition adds to a queue's own, or replaces.
-pub(super) fn arguments(definition: &Fields, own: &Fields, is_quorum: bool) -> Fields {
+pub(super) fn arguments(definition: &Fields, own: &Fields, kind: &str) -> Fields {
+    let is_quorum = kind == "quorum_queues";
     let has_letters = definition.contains_key("dead-letter-exchange")
         || own.contains_key("x-dead-letter-exchange");
     let argument = |(key, value): (&String, &Value)| {
@@ -65,6 +73,7 @@ pub(super) fn arguments(definition: &Fields, own: &Fields, is_quorum: bool) -> F
             ("dead-letter-routing-key", _) if !has_letters => return None,
             ("overflow", _) if is_quorum && value == "reject-publish-dlx" => "drop-head".into(),
             ("overflow", _) if is_quorum => value.clone(),
+            ("max-age" | "max-length-bytes", _) if kind == "streams" => value.clone(),
             (_, own) => winner(key, own.unwrap_or(value), value).clone(),
         };
         (is_argument(key) && own.get(&name) != Some(&value)).then_some((name, value))
@@ -83,10 +92,10 @@ struct Entry {
 impl Entry {
     fn matches(&self, name: &str, kind: &str, report: &mut Report) -> bool {
         let to = self.policy.apply_to.as_deref().unwrap_or("all");
-        let mut kinds = self.policy.definition.keys().filter_map(|key| only_for(key));
+        let mut keys = self.policy.definition.keys();
         let applies = match kind {
             "exchanges" => ["all", kind].contains(&to),
-            _ => ["all", "queues", kind].contains(&to) && kinds.all(|of| of == kind),
+            _ => ["all", "queues", kind].contains(&to) && keys.all(|key| suits(key, kind)),
         };
         applies
             && self.pattern.is_match(name).unwrap_or_else(|why| {
@@ -161,7 +170,7 @@ impl<'a> Policies<'a> {
                     true if is_used => report.note(&what, "the policy is applied to the file's queues and exchanges, but not to any that are created later"),
                     true => report.lose(&what, "the policy applies to nothing in the file, and is not applied to queues or exchanges that are created later"),
                     false if is_about_storage(key) => report.skip(&part, "all queues are stored alike, and a cluster replicates them"),
-                    false => report.lose(&part, "there is no such setting; federation, streams and plugins are not supported"),
+                    false => report.lose(&part, "there is no such setting; federation and plugins are not supported"),
                 }
             }
         }

@@ -2,13 +2,12 @@
 
 use super::export::{Declared, Fields, Kind};
 use super::{Importer, Settings, named, policies, prefix};
-use crate::arguments::Asked;
+use crate::arguments::{Asked, QUEUE_TYPE};
 use plimsoll_broker_core::routing::{Arguments, Change, QueueFlags};
 use serde_json::{Map, Value};
 
 /// The application's own values of the arguments that a policy has replaced.
 const DECLARED: &str = "x-plimsoll-declared";
-const QUEUE_TYPE: &str = "x-queue-type";
 
 /// These work through a queue's flags, which cannot be changed.
 const FIXED: [&str; 7] = [
@@ -50,9 +49,13 @@ impl<'a> Importer<'a> {
         let what = named("queue", &queue.name, vhost);
         let own = self.own_flags(vhost, queue)?;
         let is_quorum = own.arguments.0.get(QUEUE_TYPE).is_some_and(|of| of == "quorum");
-        let kind = if is_quorum { "quorum_queues" } else { "classic_queues" };
+        let kind = match is_quorum {
+            true => "quorum_queues",
+            false if Asked(&own).is_stream() => "streams",
+            false => "classic_queues",
+        };
         let definition = self.policies.definition(vhost, &queue.name, kind, &mut self.report);
-        let added = policies::arguments(&definition, &own.arguments.0, is_quorum);
+        let added = policies::arguments(&definition, &own.arguments.0, kind);
         // Nobody might ever consume it here, and it would grow without end.
         if queue.name.starts_with("amq.") || own.auto_delete && !own.durable {
             self.temporary.insert((vhost, &queue.name));
@@ -103,9 +106,6 @@ impl<'a> Importer<'a> {
             kind.trim_start_matches("rabbit_").trim_end_matches("_queue")
         {
             arguments.entry(QUEUE_TYPE.to_owned()).or_insert(kind.into());
-        }
-        if arguments.get(QUEUE_TYPE).is_some_and(|of| of == "stream") {
-            return Err("streams are not supported".to_owned());
         }
         let (prefix, arguments) = (prefix(vhost)?, Arguments(arguments));
         let flags = QueueFlags { durable, auto_delete, prefix, arguments, ..QueueFlags::default() };

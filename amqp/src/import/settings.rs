@@ -12,6 +12,8 @@ pub struct Settings {
     /// Those of a new queue.
     all: Map<String, Value>,
     decided: Vec<&'static str>,
+    /// The same within the setting `topic`.
+    retention: Vec<&'static str>,
     /// Where an earlier release has put a length, its value, and where it belongs now.
     moved: Vec<(&'static str, u64, &'static str)>,
     has_default_limit: bool,
@@ -37,6 +39,7 @@ impl Settings {
             ("max_attempts", has("x-delivery-limit")),
             ("throttles", has(THROTTLES)),
         ];
+        let retention = [("retention_ms", has("x-max-age")), ("retention_bytes", bytes)];
         let moved = old.map(Asked).into_iter().flat_map(|old| {
             [
                 ("max_messages", old.max_length().unwrap_or(0), "max_ready"),
@@ -46,9 +49,16 @@ impl Settings {
         Self {
             all: Asked(new).config().all_fields(),
             decided: decided.into_iter().filter_map(|(name, is)| is.then_some(name)).collect(),
+            retention: retention.into_iter().filter_map(|(name, is)| is.then_some(name)).collect(),
             moved: moved.collect(),
             has_default_limit,
         }
+    }
+
+    /// Whether the file has the queue as a stream.
+    #[must_use]
+    pub fn is_stream(&self) -> bool {
+        self.all.get("topic").is_some_and(Value::is_object)
     }
 
     /// The queue's settings after the import. `now` is none if it does not exist.
@@ -62,6 +72,11 @@ impl Settings {
         }
         let decided = self.all.iter().filter(|(name, _)| self.decided.contains(&name.as_str()));
         settings.extend(decided.map(|(name, value)| (name.clone(), value.clone())));
+        if let (Some(Value::Object(topic)), Some(new)) =
+            (settings.get_mut("topic"), self.all.get("topic"))
+        {
+            topic.extend(self.retention.iter().map(|name| ((*name).to_owned(), new[name].clone())));
+        }
         if self.has_default_limit && settings.get("max_attempts").is_some_and(|max| *max == 0) {
             settings.insert("max_attempts".to_owned(), DEFAULT_ATTEMPTS.into());
         }

@@ -41,6 +41,9 @@ const QUEUES_SHOWN: usize = 20;
 /// Reading stops while so many bytes of commands wait.
 pub(crate) const WAITING_MAX: u32 = 1 << 20;
 
+/// A connection reads so many pages of streams at a time, each of about 1 MiB at most.
+pub(crate) const PAGES_MAX: usize = 4;
+
 /// What all connections of this node share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -165,6 +168,8 @@ pub(crate) struct Link {
     pub(crate) owed: Mutex<BTreeMap<QueueName, u64>>,
     /// What is left of [`WAITING_MAX`].
     pub(crate) waiting: Arc<Semaphore>,
+    /// What is left of [`PAGES_MAX`].
+    pub(crate) pages: Arc<Semaphore>,
     /// Its exclusive queues. One that has expired may have left its name to another connection.
     pub(crate) owned: Mutex<BTreeSet<QueueName>>,
     /// The broker has closed the connection.

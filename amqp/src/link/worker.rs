@@ -27,7 +27,14 @@ impl Link {
     }
 
     pub(crate) fn role(&self, target: &QueueName) -> Role {
-        if self.worker.has_found(|queues| queues.contains(target)) {
+        // A full topic waits for the jobs of its subscriptions, but not for their idle consumers.
+        let holds_back = |(queue, has_jobs): (&QueueName, &bool)| {
+            *has_jobs && self.caller.is_subscribed(queue, target)
+        };
+        if self
+            .worker
+            .has_found(|queues| queues.contains_key(target) || queues.iter().any(holds_back))
+        {
             Role::WorkerOfQueue
         } else if self.is_worker() {
             Role::Worker

@@ -229,6 +229,11 @@ impl Queues {
         self.service.topology(|of| of.queue(name).cloned())
     }
 
+    /// Every topic is one, however it was declared.
+    pub(crate) fn is_stream(&self, name: &QueueName) -> bool {
+        matches!(self.site(name), Site::Stored) && self.service.is_topic(name)
+    }
+
     pub(crate) fn has_letters(&self, name: &QueueName) -> bool {
         self.service
             .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))

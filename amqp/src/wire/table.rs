@@ -115,6 +115,11 @@ impl<'a> Field<'a> {
         Some(digits.iter().fold(sign, |number, byte| number << 8 | i64::from(*byte)))
     }
 
+    /// In Unix seconds.
+    pub(crate) fn as_timestamp(self) -> Option<u64> {
+        self.0.strip_prefix(b"T")?.try_into().ok().map(u64::from_be_bytes)
+    }
+
     /// A number of any type.
     pub(crate) fn as_number(self) -> Option<serde_json::Number> {
         match self.0[0] {

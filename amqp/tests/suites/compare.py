@@ -13,7 +13,7 @@ DIFFERENCES = {
     "connectionCloseAuthFailureUsername connectionCloseAuthFailurePassword",
     "a second declaration must repeat all arguments": "test_get_queue_fail",
     "an argument such as `10.0` is no whole number": "queueReDeclareSemanticNonEquivalence",
-    "a consumer's `x-priority` other than 0, arguments of streams, `x-message-deduplication`": "consumerPriorities",
+    "a consumer's `x-priority` other than 0, filters of streams, `x-message-deduplication`": "consumerPriorities",
     "an argument whose value is null is refused": "validation",
     "a global prefetch also holds back consumers without acks": "noAckObeysLimit",
     "a rejected message is dropped if no dead-letter exchange routes it": "deadLetterDeletedDLX",

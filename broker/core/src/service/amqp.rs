@@ -90,11 +90,14 @@ pub struct AmqpConnections {
     pub missing_nodes: Vec<u32>,
 }
 
-/// Publishes without confirms that could not be stored, and whose clients may not know that.
+/// What clients have lost, and may not know of.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lost {
+    /// Publishes without confirms that could not be stored.
     pub(super) count: u64,
     last_ms: u64,
+    /// How often a consumer of a stream has gone on after deleted messages.
+    pub(super) gaps: u64,
 }
 
 /// Why AMQP has dropped messages, as their clients asked.
@@ -160,12 +163,23 @@ impl Service {
     pub fn note_lost(&self, messages: u64) {
         if messages > 0 {
             let mut lost = self.lost.lock();
-            *lost = Lost { count: lost.count + messages, last_ms: self.wall_ms() };
+            *lost = Lost { count: lost.count + messages, last_ms: self.wall_ms(), ..*lost };
         }
     }
 
+    /// A consumer of a stream has asked for deleted messages, and goes on after them.
+    pub fn note_stream_gap(&self) {
+        self.lost.lock().gaps += 1;
+    }
+
+    /// Whether the broker has a topic of this name. Reads memory only.
+    #[must_use]
+    pub fn is_topic(&self, name: &QueueName) -> bool {
+        self.broker.registry().find(name).is_ok_and(|listed| listed.summary(name).topic.is_some())
+    }
+
     pub(super) fn loss_attention(&self) -> Option<AttentionItem> {
-        let Lost { count, last_ms } = *self.lost.lock();
+        let Lost { count, last_ms, .. } = *self.lost.lock();
         (count > 0 && self.wall_ms() < last_ms + LOSS_SHOWN_MS).then(|| {
             let detail = format!(
                 "publishes over AMQP were not stored, and their clients may not know: {count} since the start; the log says more"

@@ -18,6 +18,8 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     }
     let help = "Publishes over AMQP that were not stored, and whose clients may not know that.";
     text.single("amqp_lost_publishes_total", "counter", help, service.lost.lock().count);
+    let help = "Times that a consumer of a stream has gone on after deleted messages.";
+    text.single("amqp_stream_gaps_total", "counter", help, service.lost.lock().gaps);
     let help =
         "Messages that AMQP has dropped as asked, and that no metric of a stored queue counts.";
     text.family("amqp_dropped_messages_total", "counter", help);

@@ -44,6 +44,12 @@ pub(super) fn plan(import: &Import, now: &BTreeMap<String, Existing>) -> Result<
     for (name, decided) in &import.settings {
         // The import takes a setting that is present for one that was set.
         let old = now.get(name.as_str()).map(|queue| without_defaults(queue.settings.clone()));
+        if old.as_ref().is_some_and(|old| old["topic"].is_object() != decided.is_stream()) {
+            let (name, side) = (name.as_str(), if decided.is_stream() { "file" } else { "broker" });
+            return Err(format!(
+                "queue {name:?} exists, and is a stream only in the {side}; delete it first"
+            ));
+        }
         let settings = decided.applied_to(old.as_ref().and_then(Value::as_object));
         queues.insert(name.to_string(), settings.into());
     }
