@@ -49,6 +49,8 @@ impl fmt::Display for Refusal {
 
 /// The broker's code for a queue that it does not serve until somebody has mended it and started the broker again.
 const NOT_SERVED: &str = "QUEUE_NOT_SERVED";
+/// Its code for a replay that must wait for running jobs.
+pub(crate) const SUBSCRIPTION_ACTIVE: &str = "SUBSCRIPTION_ACTIVE";
 
 /// What follows from a status. Only the broker knows that it did nothing: a proxy may have passed the request on before it
 /// answered 408, 429, 502 or 503 itself.
@@ -57,6 +59,7 @@ fn advice(status: u16, code: Option<&str>) -> Advice {
         _ if code == Some(NOT_SERVED) => Advice::Fix,
         // Waiting does not make the token valid.
         _ if code == Some("TOO_MANY_FAILED_LOGINS") => Advice::Fix,
+        _ if code == Some(SUBSCRIPTION_ACTIVE) => Advice::Retry,
         (429, true) => Advice::Wait,
         (408 | 503, true) => Advice::Retry,
         // Refused for what the request is: method, version of HTTP, access to the network.
@@ -80,6 +83,7 @@ struct Inner {
     /// How long to wait before the next try.
     hint: Option<Duration>,
     is_payload_too_large: bool,
+    first_id: Option<u64>,
 }
 
 impl Error {
@@ -93,6 +97,7 @@ impl Error {
             refusal: None,
             hint: None,
             is_payload_too_large: false,
+            first_id: None,
         }))
     }
 
@@ -119,7 +124,13 @@ impl Error {
             refusal,
             hint,
             is_payload_too_large: false,
+            first_id: None,
         }))
+    }
+
+    pub(crate) fn with_first_id(mut self, first_id: Option<u64>) -> Self {
+        Arc::make_mut(&mut self.0).first_id = first_id;
+        self
     }
 
     /// An error of the client itself that has a code.
@@ -202,6 +213,12 @@ impl Error {
     #[must_use]
     pub fn refusal(&self) -> Option<&Refusal> {
         self.0.refusal.as_ref()
+    }
+
+    /// With `MESSAGES_DELETED`: the id from which on the topic has all messages.
+    #[must_use]
+    pub fn first_id(&self) -> Option<u64> {
+        self.0.first_id
     }
 
     /// Something else than the broker responded.

@@ -45,6 +45,11 @@
 //!
 //! Both end at the publish timeout. With [`Queue::for_job`] a job can publish from any task, and waits until there is room.
 //!
+//! # Topics
+//!
+//! A [`Topic`] gives each message to all its subscriptions. Each of them is a [`Queue`], which can also [replay](Queue::replay). The type
+//! [`Subscription`] is something else: the deliveries from one queue to one worker.
+//!
 //! # Rate limits
 //!
 //! A worker that calls an API with a rate limit subscribes with a [`Throttle`], and answers a 429 with [`Nack::hold`]. A [`Pacer`]
@@ -99,6 +104,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod topic;
 mod transport;
 
 pub use admin::{ClusterChange, CreatedToken, Grant, Setting, Token};
@@ -116,10 +122,14 @@ pub use queue::{
 };
 pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use queue::{HeaderFilter, QueueThrottle, Webhook, WhenDuplicate};
+pub use queue::{SubscriptionFigures, TopicFigures};
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
 pub use schedule::{Missed, Schedule, ScheduleRun, ScheduleView};
 pub use throttle::{
     ActiveThrottle, Bucket, Counted, Key, Limit, Missing, Throttle, ThrottleStats, TopBuckets,
+};
+pub use topic::{
+    LogPage, Position, SubscriptionSettings, Tail, Topic, TopicSettings, WhenBehind, WhenDiskLow,
 };
 // For `plimsoll forward`.
 #[doc(hidden)]

@@ -12,7 +12,8 @@ pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
     Audit, AuditEntry, Balance, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found,
-    Purged, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Purged, QueueSummary, QueueView, Redriven, Stay, SubscriptionFigures, TopicFigures, Totals,
+    Waits,
 };
 
 use crate::client::Client;

@@ -2,6 +2,7 @@
 
 use super::{QueueThrottle, Webhook, WhenDuplicate};
 use crate::throttle::Key;
+use crate::topic::{SubscriptionSettings, TopicSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -86,6 +87,10 @@ pub struct QueueSettings {
     pub max_payload_bytes: u64,
     /// Whether it takes new [groups](crate::Group). Open ones go on when it is turned off.
     pub groups: bool,
+    /// Makes it a [topic](crate::Topic). That is fixed when it is declared.
+    pub topic: Option<TopicSettings>,
+    /// Makes it a subscription of a topic. That is fixed when it is declared.
+    pub subscription: Option<SubscriptionSettings>,
     /// What this client has no field for, such as the settings of a later broker.
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
@@ -165,6 +170,8 @@ impl Default for QueueSettings {
             dead_letter_dropped: false,
             max_payload_bytes: 0,
             groups: false,
+            topic: None,
+            subscription: None,
             unknown: Map::new(),
         }
     }

@@ -58,6 +58,35 @@ pub struct QueueSummary {
     /// Why the broker cannot read or write the queue, as a sentence; none if it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Only of a topic. Its `messages` are 0, because it delivers nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<TopicFigures>,
+    /// Only of a subscription.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<SubscriptionFigures>,
+}
+
+/// What a topic holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicFigures {
+    /// How many messages it keeps.
+    pub messages: u64,
+    /// No message from this id on is deleted.
+    #[serde(deserialize_with = "number", serialize_with = "as_text")]
+    pub first_id: u64,
+}
+
+/// What a subscription has beside the counts of a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SubscriptionFigures {
+    /// Its topic.
+    pub topic: String,
+    /// Messages that the topic deleted before their first delivery, with [`WhenBehind::Skip`](crate::WhenBehind::Skip).
+    pub missed: u64,
+    /// When that last happened, Unix milliseconds.
+    pub missed_ms: Option<u64>,
 }
 
 /// A queue with its settings, counts and state.
@@ -102,6 +131,9 @@ pub struct QueueView {
     /// Whether [`Counts::throttled`] covers all messages. The broker reads a backlog only as far as receivers need.
     #[serde(default)]
     pub throttled_whole: bool,
+    /// The subscriptions of a topic, as far as the token covers them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<QueueSummary>,
 }
 
 /// A queue's confirmed messages, and where they are now. It survives restarts and failovers.
@@ -337,7 +369,7 @@ pub struct AuditEntry {
     pub id: u64,
     /// When, Unix milliseconds.
     pub at_ms: u64,
-    /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `cancel`, `limits`, `dead_trimmed` or `pressure`.
+    /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `replay`, `shrink`, `cancel`, `limits`, `dead_trimmed` or `pressure`.
     pub action: String,
     /// To which queue, if to one.
     pub queue: Option<String>,

@@ -80,6 +80,7 @@ pub(crate) struct Details {
     queue: Option<String>,
     setting: Option<String>,
     pub(crate) group: Option<String>,
+    first_id: Option<String>,
     /// Any JSON: a rate such as 0.5 must not make the whole refusal unreadable.
     limit: serde_json::Value,
 }
@@ -108,6 +109,7 @@ impl Problem {
     pub(crate) fn into_error(self, status: u16, whole: Option<&Error>) -> Error {
         let hint = self.retry_after_ms.map(Duration::from_millis);
         let hint = hint.or_else(|| whole.and_then(Error::hint));
+        let first_id = self.details.as_ref().and_then(|all| all.first_id.as_ref()?.parse().ok());
         let refusal = (status == 429 && !self.code.is_empty()).then(|| {
             let of_all = whole.and_then(Error::refusal);
             match (self.details, of_all) {
@@ -130,7 +132,7 @@ impl Problem {
             "" => format!("the broker answered {status} {}", self.code).trim_end().to_owned(),
             _ => message.to_owned(),
         };
-        Error::answered(status, self.code, message, refusal, hint)
+        Error::answered(status, self.code, message, refusal, hint).with_first_id(first_id)
     }
 }
 
@@ -285,6 +287,9 @@ mod tests {
             (503, "QUEUE_NOT_SERVED", Advice::Fix),
             (504, "ERR_OUTCOME_UNKNOWN", Advice::Unknown),
             (409, "QUEUE_EXISTS", Advice::Fix),
+            (409, "TOPIC_HAS_SUBSCRIPTIONS", Advice::Fix),
+            (409, "SUBSCRIPTION_ACTIVE", Advice::Retry),
+            (410, "MESSAGES_DELETED", Advice::Fix),
         ] {
             let body = format!(r#"{{"code":"{code}","message":"it is so"}}"#);
             let body = Bytes::from(body);

@@ -11,6 +11,7 @@ mod follow_ups;
 mod groups;
 mod served;
 mod throttles;
+mod topics;
 
 use broker_tests::served::Served;
 use plimsoll_client::{
