@@ -4,7 +4,7 @@ use crate::manual;
 use crate::output::failure::Failure;
 use crate::output::styled;
 use crate::remote::{
-    amqp, backup, cluster, definitions, forward, jobs, queue, schedule, throttle, token, top,
+    amqp, backup, cluster, definitions, forward, jobs, queue, schedule, throttle, token, top, topic,
 };
 use crate::serve;
 use crate::serve::{ready, settings};
@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Commands to run a broker:", "serve settings ready top cluster token backup definitions"),
     (
         "Commands for applications and their jobs:",
-        "queue jobs workers schedule throttle forward relay amqp",
+        "queue topic jobs workers schedule throttle forward relay amqp",
     ),
     ("Commands to check a data directory or a disk:", "pressure verify repair inspect pool bench"),
     ("Commands for the logs of an embedded engine:", "append read logs truncate delete"),
@@ -34,7 +34,8 @@ Exit codes:
   3   cannot read or write, no access, no broker, or what you named is not there
   75  limited (ERR_LIMITED): refused by a limit (space, memory, a full queue, a rate), try again later;
       `pressure --check` found a device at hard or reserve
-  130 and 143  `append` ended by SIGINT and by SIGTERM, after a confirmed batch; also `bench`, after removing its folder
+  130 and 143  `append` ended by SIGINT and by SIGTERM, after a confirmed batch; also `bench`, after removing its folder,
+      and `topic replay`, after resuming
 
 Errors go to standard error in one sentence; with --json, the last line there is also the error as a JSON object.
 
@@ -62,6 +63,7 @@ pub(crate) struct Cli {
 enum Command {
     Serve(serve::Serve),
     Queue(queue::Queue),
+    Topic(topic::Topic),
     Jobs(jobs::Jobs),
     Workers(jobs::Workers),
     Schedule(schedule::Schedules),
@@ -130,6 +132,7 @@ impl Cli {
         match &self.command {
             Command::Serve(serve) => serve.run(self.json),
             Command::Queue(queue) => queue.run(self.json),
+            Command::Topic(topic) => topic.run(self.json),
             Command::Jobs(jobs) => jobs.run(self.json),
             Command::Workers(workers) => workers.run(self.json),
             Command::Schedule(schedule) => schedule.run(self.json),

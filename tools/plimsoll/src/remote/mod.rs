@@ -12,6 +12,7 @@ pub(crate) mod schedule;
 pub(crate) mod throttle;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod topic;
 
 use crate::output;
 use crate::output::failure::Failure;

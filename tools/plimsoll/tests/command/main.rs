@@ -37,6 +37,7 @@ mod support;
 mod surroundings;
 mod tenants;
 mod terminal;
+mod topics;
 mod typed;
 mod usage;
 mod verify;

@@ -3,9 +3,10 @@
 use crate::support::{Dir, command, run};
 use std::path::Path;
 
-const SUBCOMMANDS: [&str; 21] = [
+const SUBCOMMANDS: [&str; 22] = [
     "serve",
     "queue",
+    "topic",
     "forward",
     "append",
     "read",

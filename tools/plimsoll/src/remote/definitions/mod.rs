@@ -83,7 +83,8 @@ impl Definitions {
 
 /// A queue that cannot be read has unknown counts.
 fn is_empty(queue: &QueueSummary) -> bool {
-    queue.trouble.is_none() && queue.messages == Counts::default()
+    let is_kept = queue.topic.is_some_and(|topic| topic.messages > 0);
+    queue.trouble.is_none() && queue.messages == Counts::default() && !is_kept
 }
 
 async fn queues(client: &Client) -> Result<BTreeMap<String, Existing>, Failure> {

@@ -4,7 +4,9 @@ use super::schedules::Schedules;
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
 use plimsoll_broker_core::access;
-use plimsoll_broker_core::api::{KeyPart, QueueSettings, Rates, Webhook};
+use plimsoll_broker_core::api::{
+    KeyPart, Position, QueueSettings, Rates, TopicSettings, Webhook, WhenBehind,
+};
 use plimsoll_broker_core::json::{self, leaves};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::Routing;
@@ -132,18 +134,42 @@ pub(super) fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value
 }
 
 const WEBHOOK: &str = "webhook";
+const TOPIC: &str = "topic";
+const SUBSCRIPTION: &str = "subscription";
 
 fn all_of(settings: &QueueSettings) -> Value {
     settings.all_fields().into()
 }
 
 pub(super) fn without_defaults(mut settings: Value) -> Value {
-    let defaults = all_of(&QueueSettings::default());
+    let strip = |object: Option<&mut Value>, defaults: Value| {
+        if let Some(Value::Object(all)) = object {
+            all.retain(|name, value| defaults[name] != *value);
+        }
+    };
+    strip(Some(&mut settings), all_of(&QueueSettings::default()));
+    strip(settings.get_mut(TOPIC), json!(TopicSettings::default()));
+    let own = json!({ "start": Position::default(), "when_behind": WhenBehind::default() });
+    strip(settings.get_mut(SUBSCRIPTION), own);
     settings
-        .as_object_mut()
-        .into_iter()
-        .for_each(|all| all.retain(|name, value| defaults[name] != *value));
-    settings
+}
+
+/// The topic of a subscription.
+fn topic_of(settings: &Value) -> Option<&str> {
+    settings[SUBSCRIPTION][TOPIC].as_str()
+}
+
+/// Refuses a change of kind or topic, and takes over what counts only when a subscription is created.
+fn keep_kind(settings: &mut Value, before: &Value) -> Result<(), &'static str> {
+    if settings[TOPIC].is_null() != before[TOPIC].is_null() {
+        return Err("whether it is a topic cannot be changed");
+    } else if topic_of(settings) != topic_of(before) {
+        return Err("whether it is a subscription, and of which topic, cannot be changed");
+    } else if topic_of(settings).is_some() {
+        settings[SUBSCRIPTION]["start"] = before[SUBSCRIPTION]["start"].clone();
+        settings["data_dir"] = before["data_dir"].clone();
+    }
+    Ok(())
 }
 
 /// A token as a file has it.
@@ -316,7 +342,7 @@ impl File {
             .collect())
     }
 
-    /// Declares dead-letter queues before the queues that name them, and deletes last.
+    /// Declares topics and dead-letter queues before the queues that name them, and deletes last.
     pub(super) fn plan_queues(
         &self,
         now: &BTreeMap<String, Existing>,
@@ -339,6 +365,20 @@ impl File {
                         .collect()
                 },
             );
+            let mut settings = settings.clone();
+            if let Some(Err(why)) = old.map(|_| keep_kind(&mut settings, &before)) {
+                return wrong(why);
+            }
+            let settings = &settings;
+            let is_topic = |name: &str| after(name).is_some_and(|found| !found[TOPIC].is_null());
+            if let Some(topic) = topic_of(settings).filter(|topic| !is_topic(topic)) {
+                return wrong(&format!("there is no topic {topic:?} in the file"));
+            }
+            if let Some(letters) = settings[LETTERS].as_str()
+                && (is_topic(letters) || after(letters).and_then(topic_of).is_some())
+            {
+                return wrong(&format!("{LETTERS}: {letters:?} is a topic or a subscription"));
+            }
             let hook = |of: &Value| Webhook::deserialize(&of[WEBHOOK]).ok();
             if let Some(Err(why)) = hook(settings).map(|mut of| of.unhide(hook(&before).as_ref())) {
                 return wrong(&format!("{WEBHOOK}: {why}"));
@@ -365,7 +405,11 @@ impl File {
             let change = match old {
                 None => {
                     differs.iter_mut().for_each(|of| of.1 = Value::Null);
-                    Change::Declare(settings.clone())
+                    // A broker without topics would refuse these two even as null.
+                    let named = fields(settings).filter(|(name, value)| {
+                        !value.is_null() || ![TOPIC, SUBSCRIPTION].contains(&name.as_str())
+                    });
+                    Change::Declare(named.map(|(name, value)| (name, value.clone())).collect())
                 }
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {
@@ -391,6 +435,8 @@ impl File {
                 read.iter_mut().for_each(Webhook::hide);
                 *hook = json!(read);
             }
+            // A topic has no dead-letter queue, so its depth is the lowest.
+            let depth = depth + usize::from(topic_of(settings).is_some());
             steps.push((depth, Step { change, name: name.clone(), differs }));
         }
         for (name, queue) in now.iter().filter(|(name, _)| after(name).is_none()) {
@@ -400,7 +446,7 @@ impl File {
                 ));
             }
             steps.push((
-                usize::MAX,
+                usize::MAX - usize::from(topic_of(&queue.settings).is_some()),
                 Step { change: Change::Delete, name: name.clone(), differs: Vec::new() },
             ));
         }

@@ -31,6 +31,7 @@ fn walk(file: &str, value: &str, path: &[&str]) -> Result<(), String> {
             ["amqp"]
             | ["amqp" | "schedules", _, _]
             | ["schedules", _, _, "message"]
+            | ["queues", _, "topic" | "subscription"]
             | ["tokens", _],
         ) => {
             return wrong(value, path, "expected a JSON object");

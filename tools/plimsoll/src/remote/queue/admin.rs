@@ -53,7 +53,7 @@ impl Resume {
 
 /// Delete the ready and delayed messages of a queue; messages in flight stay
 ///
-/// Asks first on a terminal; elsewhere it needs --yes.
+/// Of a topic it deletes the messages that no subscription holds back. Asks first on a terminal; elsewhere it needs --yes.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -78,11 +78,13 @@ impl Purge {
         confirm::check(self.yes, format_args!("purging {}", self.queue))?;
         let queue = client.queue(&self.queue);
         if !self.yes {
-            let messages = held(&queue.show().await?.summary, |of| {
+            let before = queue.show().await?.summary;
+            let at_most = if before.topic.is_some() { "at most " } else { "" };
+            let messages = held(&before, |of| {
                 let others = if self.only_dead { 0 } else { of.ready + of.delayed };
                 others + if self.dead || self.only_dead { of.dead } else { 0 }
             });
-            if !confirm::ask(format_args!("Delete {messages} of {}?", self.queue))? {
+            if !confirm::ask(format_args!("Delete {at_most}{messages} of {}?", self.queue))? {
                 return Err(Failure::usage(format!("{} was not purged", self.queue)));
             }
         }
@@ -196,8 +198,10 @@ fn all(of: &Counts) -> u64 {
 
 /// The number of messages that `which` counts, if the broker knows it.
 fn held(queue: &QueueSummary, which: impl Fn(&Counts) -> u64) -> String {
+    let mut messages = queue.messages;
+    messages.ready += queue.topic.map_or(0, |topic| topic.messages);
     match queue.trouble {
         Some(_) => UNKNOWN.to_owned(),
-        None => count(which(&queue.messages), "message"),
+        None => count(which(&messages), "message"),
     }
 }

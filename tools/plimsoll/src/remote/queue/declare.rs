@@ -1,4 +1,4 @@
-//! `plimsoll queue declare`.
+//! `plimsoll queue declare`. `plimsoll topic` declares in the same way.
 
 use super::list::{changed, printable};
 use crate::output;
@@ -7,7 +7,7 @@ use crate::output::failure::Failure;
 use crate::storage::text;
 use clap::Args;
 use plimsoll::Size;
-use plimsoll_broker_core::api::SCRIPT_MAX;
+use plimsoll_broker_core::api::{SCRIPT_MAX, TopicSettings};
 use plimsoll_client::{Client, Declared, Error, Queue, QueueSettings};
 use serde_json::{Map, Value, json};
 
@@ -30,28 +30,59 @@ Examples:
   plimsoll queue declare pushes webhook=@github.json
   plimsoll queue declare bookings 'ordering_key=[{\"header\":\"account\"}]'")]
 pub(crate) struct Declare {
-    /// The queue
+    /// Its name
     queue: String,
     /// Its settings
     #[arg(value_name = "NAME=VALUE")]
     settings: Vec<String>,
-    /// Change these settings of an existing queue, and no others
+    /// Change these settings of an existing one, and no others
     #[arg(long)]
-    change: bool,
+    pub(crate) change: bool,
 }
 
 impl Declare {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
+        self.send(client, &named(&self.settings)?, as_json).await
+    }
+
+    /// The named settings. Those among the fields of `defaults` go into the object `setting`.
+    pub(crate) fn nested(
+        &self,
+        setting: &str,
+        defaults: &Value,
+    ) -> Result<Map<String, Value>, Failure> {
+        let mut named = named(&self.settings)?;
+        let mut own = Map::new();
+        for (name, default) in defaults.as_object().into_iter().flatten() {
+            let Some(value) = named.shift_remove(name) else { continue };
+            if let Some(text) = value.as_str().filter(|_| default.is_u64()) {
+                let message = format!("{name}: {}", expected_number(name, text, default));
+                return Err(Failure::usage(message).with("field", &**name));
+            }
+            own.insert(name.clone(), value);
+        }
+        if named.insert(setting.to_owned(), own.into()).is_some() {
+            let message = format!("{setting}: write each of its fields as NAME=VALUE");
+            return Err(Failure::usage(message).with("field", setting));
+        }
+        Ok(named)
+    }
+
+    pub(crate) async fn send(
+        &self,
+        client: &Client,
+        named: &Map<String, Value>,
+        as_json: bool,
+    ) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
-        let named = named(&self.settings)?;
         let declared = if self.change {
-            queue.update(&named, None).await
+            queue.update(named, None).await
         } else {
-            queue.declare_json(&named).await
+            queue.declare_json(named).await
         };
         let mut declared = match declared {
             Ok(declared) => declared,
-            Err(error) => return Err(refused(&queue, error, &named).await),
+            Err(error) => return Err(refused(&queue, error, named).await),
         };
         if as_json {
             return output::line(json!(declared));
@@ -82,6 +113,9 @@ async fn refused(queue: &Queue, error: Error, named: &Map<String, Value>) -> Fai
         && let Some(known) = queue.known_fields("QueueSettings").await
         && let Some(name) = named.keys().find(|name| known.get(name).is_none())
     {
+        if named.contains_key("topic") && name != "topic" {
+            return unknown(name, &json!(TopicSettings::default()));
+        }
         return unknown(name, &known);
     }
     let exists = error.code() == Some("QUEUE_EXISTS");
@@ -131,6 +165,7 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
             Err(_) if read.is_null() => read,
             Err(_) if default.is_object() && read.is_object() => read,
             Err(_) if default.is_array() && read.is_array() => read,
+            Err(_) if is_kind(name) && read.is_object() => read,
             // A queue's name may look like a number.
             Err(_) if fits(&text).is_ok() => text,
             Err(error) => {
@@ -141,6 +176,10 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
         named.insert(name.to_owned(), read);
     }
     Ok(named)
+}
+
+fn is_kind(setting: &str) -> bool {
+    matches!(setting, "topic" | "subscription")
 }
 
 /// JSON, or `@FILE`. An error does not repeat it, because it has a secret.
@@ -165,6 +204,9 @@ fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error)
     if default.is_boolean() {
         return format!("expected true or false; the default is {default}");
     }
+    if is_kind(name) {
+        return "expected a JSON object; `plimsoll topic --help` shows a shorter way".to_owned();
+    }
     if name == "throttles" {
         return "expected a JSON list".to_owned();
     }
@@ -174,6 +216,10 @@ fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error)
     if !default.is_u64() {
         return format!("{error}; the default is {default}");
     }
+    expected_number(name, value, default)
+}
+
+fn expected_number(name: &str, value: &str, default: &Value) -> String {
     let digits = value.replace([',', '_', '\'', ' '], "");
     let plain = digits.parse::<u64>().ok().filter(|_| digits != value).map(u128::from);
     let (unit, meant) = if name.ends_with("_ms") {

@@ -3,8 +3,8 @@
 use crate::output::failure::{Exit, Failure};
 use plimsoll_client::Error;
 
-/// The error of a command that removes something, where a new queue would not help.
-pub(super) fn removing(error: Error) -> Failure {
+/// The error of a command that reads or removes something, where a new queue would not help.
+pub(crate) fn removing(error: Error) -> Failure {
     if error.code() != Some("QUEUE_NOT_FOUND") {
         return error.into();
     }

@@ -1,5 +1,6 @@
 //! `plimsoll queue list`, `show` and `explain`.
 
+use super::messages::labelled;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
@@ -10,11 +11,20 @@ use plimsoll_broker_core::service::Concern;
 use plimsoll_client::{Client, Explained, QueueSettings, QueueSummary, QueueView, Totals, Waits};
 use serde_json::{Value, json};
 
+const COLUMNS: [(&str, Lean); 6] = [
+    ("NAME", Lean::Left),
+    ("READY", Lean::Right),
+    ("IN FLIGHT", Lean::Right),
+    ("DELAYED", Lean::Right),
+    ("DEAD", Lean::Right),
+    ("STATE", Lean::Left),
+];
+
 /// List all queues and how many messages they hold
 ///
 /// Ready messages wait for a receiver, messages in flight are leased to one, delayed messages wait for their time, and dead
 /// messages are not delivered any more. If the broker cannot read or write a queue, its state says why, and its numbers are
-/// unknown.
+/// unknown. A topic delivers nothing itself, so its state says how many messages it keeps.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll queue list")]
 pub(crate) struct List {}
@@ -26,17 +36,9 @@ impl List {
             let queues: Vec<Value> = queues.iter().map(|queue| known(json!(queue))).collect();
             return output::line(json!(queues));
         }
-        let columns = [
-            ("NAME", Lean::Left),
-            ("READY", Lean::Right),
-            ("IN FLIGHT", Lean::Right),
-            ("DELAYED", Lean::Right),
-            ("DEAD", Lean::Right),
-            ("STATE", Lean::Left),
-        ];
         let concerns = client.concerns().await?;
         let row = |of: &QueueSummary| row(of, concerns.get(&of.name).map_or(&[], Vec::as_slice));
-        table::print(&columns, queues.iter().map(row))?;
+        table::print(&COLUMNS, queues.iter().map(row))?;
         // Too long for a cell: it names files and what is wrong with them.
         let troubled =
             queues.iter().filter_map(|queue| Some((&queue.name, queue.trouble.as_ref()?)));
@@ -61,7 +63,11 @@ fn known(mut queue: Value) -> Value {
 
 fn row(queue: &QueueSummary, concerns: &[String]) -> Vec<Cell> {
     let is_known = queue.trouble.is_none();
-    let number = |number| Cell::new(if is_known { thousands(number) } else { "?".to_owned() });
+    let number = |number| match (queue.topic, is_known) {
+        (Some(_), _) => Cell::new("-"),
+        (None, true) => Cell::new(thousands(number)),
+        (None, false) => Cell::new("?"),
+    };
     let messages = &queue.messages;
     let (style, state) = state(queue, concerns);
     vec![
@@ -75,9 +81,20 @@ fn row(queue: &QueueSummary, concerns: &[String]) -> Vec<Cell> {
 }
 
 fn state(queue: &QueueSummary, concerns: &[String]) -> (anstyle::Style, String) {
-    match queue.trouble {
-        Some(_) => (BAD, "trouble".to_owned()),
-        None => in_words(concerns),
+    if queue.trouble.is_some() {
+        return (BAD, "trouble".to_owned());
+    }
+    let (style, words) = in_words(concerns);
+    let topic = queue.subscription.as_ref().map(|own| &*own.topic);
+    (style, words + &kind(queue.topic.map(|own| own.messages), topic))
+}
+
+/// What follows the state of a topic with so many messages, or of a subscription of a topic.
+pub(crate) fn kind(messages: Option<u64>, topic: Option<&str>) -> String {
+    match (messages, topic) {
+        (Some(messages), _) => format!("; topic with {}", count(messages, "message")),
+        (_, Some(topic)) => format!("; subscription of {}", printable(topic)),
+        _ => String::new(),
     }
 }
 
@@ -86,7 +103,7 @@ fn concerns(explained: &Explained) -> Vec<String> {
     let all = explained.receive.iter().chain(&explained.publish).chain(&explained.also);
     let other = all
         .map(|waits| &waits.reason)
-        .find(|reason| matches!(reason.as_str(), "balance" | "jobs_wait" | "webhook"));
+        .find(|reason| matches!(reason.as_str(), "balance" | "jobs_wait" | "missed" | "webhook"));
     let name = |concern| other.filter(|_| concern == "other").unwrap_or(concern).clone();
     explained.concerns.iter().map(name).collect()
 }
@@ -105,6 +122,8 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Show a queue: messages, throughput, settings, and why publishers or receivers wait
+///
+/// For a topic it also lists the subscriptions, each with its backlog and the messages that it has missed.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll queue show jobs")]
 pub(crate) struct Show {
@@ -139,8 +158,27 @@ impl Show {
             let (name, rule) = (printable(&active.throttle.name), throttle::rule(&active.throttle));
             output::line(format_args!("  throttle    {name}: {rule}"))?;
         }
-        explained.iter().flat_map(reasons).try_for_each(output::line)
+        explained.iter().flat_map(reasons).try_for_each(output::line)?;
+        subscriptions(&view.subscriptions)
     }
+}
+
+fn subscriptions(all: &[QueueSummary]) -> Result<(), Failure> {
+    if all.is_empty() {
+        return Ok(());
+    }
+    let mut columns = COLUMNS;
+    (columns[0].0, columns[5]) = ("SUBSCRIPTION", ("MISSED", Lean::Right));
+    let backlog = |queue: &QueueSummary| {
+        let mut cells = row(queue, &[]);
+        cells[5] = Cell::new(thousands(queue.subscription.as_ref().map_or(0, |own| own.missed)));
+        if queue.paused {
+            cells[0] = Cell::new(format!("{} (paused)", printable(&queue.name)));
+        }
+        cells
+    };
+    output::line("")?;
+    table::print(&columns, all.iter().map(backlog))
 }
 
 /// Explain why a queue refuses publishes, or why its messages are not delivered
@@ -178,10 +216,14 @@ fn about(view: &QueueView) -> Vec<String> {
         (messages.delayed, "delayed"),
         (messages.in_flight, "in flight"),
         (messages.dead, "dead"),
+        (view.summary.subscription.as_ref().map_or(0, |own| own.missed), "missed"),
     ] {
         if number > 0 {
             held += &format!(", {} {what}", thousands(number));
         }
+    }
+    if let Some(topic) = view.summary.topic {
+        held = format!("{} kept, from id {} on", thousands(topic.messages), topic.first_id);
     }
     let passed = view.totals.map(passed).unwrap_or_default();
     let mut size_held = size(*bytes);
@@ -190,19 +232,23 @@ fn about(view: &QueueView) -> Vec<String> {
     }
     let balance =
         view.balance.map_or("unknown".to_owned(), |known| crate::balance::line(&json!(known)));
-    vec![
-        format!("  messages    {held}"),
-        format!("  balance     {balance}"),
-        format!("  size        {size_held}, {} on disk", size(*bytes_on_disk)),
-        format!(
-            "  since start {} published, {} delivered, {} acknowledged{passed}",
-            thousands(*published),
-            thousands(*delivered),
-            thousands(*acked)
-        ),
-        format!("  waiting     {}", count(*waiting, "receive")),
-        format!("  settings    {}", changed(settings)),
-    ]
+    let on_disk = match settings.subscription {
+        Some(_) => "stored in its topic".to_owned(),
+        None => format!("{} on disk", size(*bytes_on_disk)),
+    };
+    let mut since_start = format!("{} published", thousands(*published));
+    if settings.topic.is_none() {
+        let (delivered, acked) = (thousands(*delivered), thousands(*acked));
+        since_start += &format!(", {delivered} delivered, {acked} acknowledged{passed}");
+    }
+    labelled([
+        ("messages", Some(held)),
+        ("balance", Some(balance)),
+        ("size", Some(format!("{size_held}, {on_disk}"))),
+        ("since start", Some(since_start)),
+        ("waiting", settings.topic.is_none().then(|| count(*waiting, "receive"))),
+        ("settings", Some(changed(settings))),
+    ])
 }
 
 /// The rest of what happened to a queue's messages, where there is any.

@@ -13,8 +13,9 @@ mod receive;
 mod search;
 mod waiting;
 
-pub(crate) use declare::warn;
-pub(crate) use list::{in_words, printable};
+pub(crate) use declare::{Declare, warn};
+pub(crate) use failure::removing;
+pub(crate) use list::{in_words, kind, printable};
 pub(crate) use publish::pair;
 pub(crate) use receive::escape_receipt;
 

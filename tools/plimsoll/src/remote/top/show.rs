@@ -3,7 +3,7 @@
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{BAD, BOLD, GOOD, ODD, styled};
-use crate::remote::queue::{in_words, printable};
+use crate::remote::queue::{in_words, kind, printable};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -77,14 +77,17 @@ fn attention(items: &[Value], max: usize) -> Vec<String> {
     shown.chain(more.map(|more| format!("        and {more} more that need attention"))).collect()
 }
 
-fn state(figures: &Value) -> Cell {
-    let (style, words) = in_words(&plimsoll_client::Client::concerns_in(figures));
-    Cell::styled(style, words)
+fn state(queue: &Value) -> Cell {
+    let (style, words) = in_words(&plimsoll_client::Client::concerns_in(&queue["figures"]));
+    Cell::styled(style, words + &kind(queue["topic"]["messages"].as_u64(), None))
 }
 
 fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
     let (counts, figures) = (&queue["messages"], &queue["figures"]);
-    let number = |of: &Value| Cell::new(of.as_u64().map_or_else(|| "?".to_owned(), thousands));
+    let number = |of: &Value| match queue.get("topic") {
+        Some(_) => Cell::new("-"),
+        None => Cell::new(of.as_u64().map_or_else(|| "?".to_owned(), thousands)),
+    };
     let rate = |name: &str| match figures[name].as_f64().unwrap_or(0.0) {
         rate if rate > 0.0 && rate < 10.0 => Cell::new(format!("{rate:.1}")),
         rate => Cell::new(format!("{rate:.0}")),
@@ -98,7 +101,7 @@ fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
         number(&figures["consumers"]),
         rate("published_per_second"),
         rate("acked_per_second"),
-        state(figures),
+        state(queue),
     ]
 }
 

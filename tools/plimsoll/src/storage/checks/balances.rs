@@ -5,6 +5,7 @@ use crate::output::numbers::count;
 use crate::storage::view::{self, Store};
 use plimsoll::Offset;
 use plimsoll_broker_core::api::{Balance, Band, QueueId, QueueSettings, Seq};
+use plimsoll_broker_core::catalogue::Catalogue;
 use plimsoll_broker_core::logs;
 use plimsoll_broker_core::state::Queue;
 use plimsoll_broker_core::young::YoungReplay;
@@ -40,21 +41,39 @@ pub(super) fn read(data: &Path) -> Vec<QueueBalance> {
             lanes.push(read_lane(&journal, &dir.join(name.as_str()), band));
         }
     }
+    let subscriptions = catalogue.as_ref().map(subscriptions).unwrap_or_default();
     let mut balances = BTreeMap::new();
     for (shard, queues) in by_shard {
-        let ids = queues.keys().map(|id| (*id, QueueSettings::default())).collect();
+        let subscribers = queues.keys().flat_map(|id| subscriptions.get(id)).flatten();
+        let ids = queues.keys().chain(subscribers).map(|id| (*id, QueueSettings::default()));
+        let ids = ids.collect();
         let Ok((replay, mut young)) = replay(&dir, &logs::events(shard), ids) else { continue };
         let mut state = replay.finish();
         for (id, lanes) in queues {
             let lanes: Option<Vec<Lane>> = lanes.into_iter().collect();
-            let Some((lanes, mut queue)) = lanes.zip(state.queue_mut(id)) else { continue };
-            lanes.into_iter().for_each(|lane| add_lane(&mut queue, id, lane, &mut young));
-            let meta = catalogue.as_ref().and_then(|catalogue| catalogue.get_id(id));
-            let name = meta.map(|meta| meta.name.as_str());
-            balances.insert((name, id), describe(&dir, id, name, queue.balance()));
+            let Some(mut lanes) = lanes else { continue };
+            // A subscription has no log of its own, and reads the topic's.
+            for &id in [&id].into_iter().chain(subscriptions.get(&id).into_iter().flatten()) {
+                let Some(mut queue) = state.queue_mut(id) else { continue };
+                lanes.iter_mut().for_each(|lane| add_lane(&mut queue, id, lane, &mut young));
+                let meta = catalogue.as_ref().and_then(|catalogue| catalogue.get_id(id));
+                let name = meta.map(|meta| meta.name.as_str());
+                balances.insert((name, id), describe(&dir, id, name, queue.balance()));
+            }
         }
     }
     balances.into_values().collect()
+}
+
+/// The subscriptions of each topic.
+fn subscriptions(catalogue: &Catalogue) -> BTreeMap<QueueId, Vec<QueueId>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for queue in catalogue.iter() {
+        if let Some(topic) = queue.settings.subscribed_to().and_then(|name| catalogue.get(name)) {
+            all.entry(topic.id).or_default().push(queue.id);
+        }
+    }
+    all
 }
 
 fn read_lane(journal: &view::Journal, log: &Path, band: Band) -> Option<Lane> {
@@ -64,17 +83,13 @@ fn read_lane(journal: &view::Journal, log: &Path, band: Band) -> Option<Lane> {
     Some(Lane { band, end: view.tail(), gaps })
 }
 
-fn add_lane(
-    queue: &mut Queue,
-    id: QueueId,
-    Lane { band, end, gaps }: Lane,
-    young: &mut YoungReplay,
-) {
-    let taken_to = queue.taken_to(band);
-    let unmoved_end = young.finish(id, band, Some(end), taken_to).end();
+/// Also moves the lane's end behind the messages that are only in the event log.
+fn add_lane(queue: &mut Queue, id: QueueId, lane: &mut Lane, young: &mut YoungReplay) {
+    let (band, taken_to) = (lane.band, queue.taken_to(lane.band));
+    lane.end = young.finish(id, band, Some(lane.end), taken_to).end().unwrap_or(lane.end);
     // A running broker may have delivered more since the log was read.
-    queue.confirmed(band, unmoved_end.unwrap_or(end).max(taken_to), 0, Seq(1));
-    gaps.into_iter().for_each(|gap| queue.pass_gap(band, gap));
+    queue.confirmed(band, lane.end.max(taken_to), 0, Seq(1));
+    lane.gaps.iter().for_each(|gap| queue.pass_gap(band, gap.clone()));
 }
 
 fn describe(dir: &Path, id: QueueId, name: Option<&str>, balance: Balance) -> QueueBalance {
