@@ -15,7 +15,7 @@ pub(super) const TITLE: &str = "Audit";
 /// A longer detail, such as all settings of a queue, is folded.
 const DETAIL_SHOWN: usize = 90;
 const ACTIONS: &str = "backup cancel cluster dead_trimmed declare delete demote limits pause pressure purge rates reconcile redrive \
-                       restore resume run schedule token";
+                       replay restore resume run schedule shrink token";
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let after = view.query.get("after");

@@ -38,8 +38,10 @@ pub(super) fn send(name: &str, settings: &QueueSettings) -> Markup {
                 label.wide { "Payload" textarea name="payload" rows="4" spellcheck="false" {} }
                 label.wide { "Headers, one “name: value” per line" textarea name="headers" rows="2" spellcheck="false" {} }
                 label { "Content type" input name="type" value="text/plain"; }
-                label { "Priority" input type="number" name="priority" min="0" max="9" placeholder="4"; }
-                label { "Delay in seconds" input type="number" name="delay" min="0" placeholder="0"; }
+                @if settings.is_queue() {
+                    label { "Priority" input type="number" name="priority" min="0" max="9" placeholder="4"; }
+                    label { "Delay in seconds" input type="number" name="delay" min="0" placeholder="0"; }
+                }
                 button { "Send" }
             }
         }
@@ -60,13 +62,18 @@ pub(super) fn reconcile(name: &str) -> Markup {
     }
 }
 
-pub(super) fn purge(name: &str) -> Markup {
+pub(super) fn purge(queue: &QueueResponse) -> Markup {
+    let (name, is_topic) = (&queue.summary.name, queue.settings.topic.is_some());
     html! {
         details #purge.card {
             summary { "Purge the messages" }
-            p { "This permanently deletes the ready and the delayed messages. It keeps the queue and the messages in flight." }
+            @if is_topic {
+                p { "This permanently deletes the topic's messages, except those that a subscription holds back. A subscription that skips misses them." }
+            } @else {
+                p { "This permanently deletes the ready and the delayed messages. It keeps the queue and the messages in flight." }
+            }
             form.fields method="post" action=(action(name, "purge")) {
-                label.check.wide { input type="checkbox" name="dead"; "Delete the dead messages too" }
+                @if !is_topic { label.check.wide { input type="checkbox" name="dead"; "Delete the dead messages too" } }
                 (typed(name))
                 button.danger { "Purge messages" }
             }
@@ -76,10 +83,20 @@ pub(super) fn purge(name: &str) -> Markup {
 
 pub(super) fn delete(queue: &QueueResponse, has_schedules: bool) -> Markup {
     let name = &queue.summary.name;
+    let kind = match (&queue.settings.topic, &queue.settings.subscription) {
+        (Some(_), _) => "topic",
+        (_, Some(_)) => "subscription",
+        _ => "queue",
+    };
     html! {
         details #delete.card.apart {
-            summary { "Delete the queue" }
-            p { "This deletes the queue itself, with its settings, its bindings and all its messages. Publishes to it fail afterwards." }
+            summary { "Delete the " (kind) }
+            @if queue.settings.subscription.is_some() {
+                p { "This deletes the subscription, with its backlog and its dead messages. The topic no longer keeps messages for it." }
+            } @else {
+                p { "This deletes the " (kind) " itself, with its settings, its bindings and all its messages. Publishes to it fail afterwards." }
+            }
+            @if !queue.subscriptions.is_empty() { p.banner.soft { "Delete its subscriptions first." } }
             @if has_schedules { p.banner.soft { "Its schedules are deleted too, and never run again." } }
             @if queue.settings.webhook.is_some() { p.banner.soft { "Its webhook is deleted too, so its senders get errors." } }
             @if !queue.dead_letters_from.is_empty() {
@@ -90,7 +107,7 @@ pub(super) fn delete(queue: &QueueResponse, has_schedules: bool) -> Markup {
             }
             form.fields method="post" action=(action(name, "delete")) {
                 (typed(name))
-                button.danger { "Delete queue" }
+                button.danger { "Delete " (kind) }
             }
         }
     }

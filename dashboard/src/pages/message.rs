@@ -13,7 +13,7 @@ use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::http::responses::{
-    MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut,
+    MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut, QueueResponse,
 };
 use plimsoll_broker_core::access::Right;
 use plimsoll_broker_core::api::{FoundMessage, job_name};
@@ -24,12 +24,12 @@ pub(super) const TITLE: &str = "Message";
 const IN_LIST: usize = 400;
 const ON_PAGE: usize = 32_768;
 
-pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Markup {
+pub(super) fn next(view: &View, name: &str, title: &str, said: &MessagesResponse<'_>) -> Markup {
     let messages = &said.messages;
     let has_moved_here = messages.iter().any(|message| message.dead_letter.is_some());
     html! {
         section #next.card {
-            h2 { "Next messages " span.quiet { "when the page was loaded; viewing does not consume them" } }
+            h2 { (title) " " span.quiet { "when the page was loaded; viewing does not consume them" } }
             @if messages.is_empty() { p.quiet { "No message is ready." } }
             @for message in messages {
                 article.message {
@@ -91,7 +91,14 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let (state, message) = (&*one.state, &one.message);
     let error = one.error.as_deref().or_else(|| message.dead_letter.as_ref()?.error.as_deref());
     let failure = diagnosis::failure(view, name, id, error).await;
-    let waiting = diagnosis::waiting(view, name, &one).await;
+    // The API calls the messages of a topic ready, but they wait for nothing.
+    let queue = view.get_if::<QueueResponse>(state == "ready", &queue_api(name, "")).await;
+    let is_of_topic = queue.into_iter().flatten().any(|queue| queue.settings.topic.is_some());
+    let waiting = if is_of_topic {
+        html! {}
+    } else {
+        diagnosis::waiting(view, name, &one).await
+    };
     let group = diagnosis::group(view, name, message).await;
     let to = |what| url(&action(name, what), &[("id", id)]);
     let content = html! {
@@ -100,7 +107,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         (failure)
         (group)
         section.card { h2 { "Payload" } (payload(message, ON_PAGE)) }
-        section.card { dl.pairs.facts { (facts(&one)) } }
+        section.card { dl.pairs.facts { (facts(&one, is_of_topic)) } }
         @if view.may(Right::Declare) && state == "in_flight" && !one.running.cancelling {
             details.card {
                 summary { "Cancel this job" }
@@ -110,7 +117,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
                 }
             }
         }
-        @if view.may(Right::Declare) && state != "in_flight" {
+        @if view.may(Right::Declare) && state != "in_flight" && !is_of_topic {
             @if (state == "dead" || message.dead_letter.is_some()) && one.reason.as_deref() != Some(jobs::UNREADABLE) {
                 form.fields method="post" action=(to("redrive-one")) { button { "Redrive this message" } }
             }
@@ -179,14 +186,16 @@ fn pairs(label: &str, pairs: Option<&PairsOut<'_>>) -> Markup {
     }
 }
 
-fn facts(one: &OneMessageResponse<'_>) -> Markup {
+fn facts(one: &OneMessageResponse<'_>, is_of_topic: bool) -> Markup {
     let message = &one.message;
     let is_retrying = (matches!(&*one.state, "ready" | "delayed") && message.attempts > Some(0))
         || (one.state == "delayed" && message.first_delivered_ms.is_some());
     let state = if is_retrying { "retrying".to_owned() } else { one.state.replace('_', " ") };
     html! {
-        (fact("State", Some(&state)))
-        (fact("Attempts", Some(&message.attempts.unwrap_or(0).to_string())))
+        @if !is_of_topic {
+            (fact("State", Some(&state)))
+            (fact("Attempts", Some(&message.attempts.unwrap_or(0).to_string())))
+        }
         (fact("Consumer", one.consumer.as_deref()))
         (fact("Why it died", one.reason.as_deref()))
         (fact("Priority", Some(&message.priority.to_string())))

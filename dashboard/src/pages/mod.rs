@@ -24,6 +24,7 @@ mod states;
 mod tenants;
 mod throttles;
 pub(crate) mod tokens;
+mod topic;
 mod workers;
 
 use crate::client::Problem;

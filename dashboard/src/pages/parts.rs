@@ -1,7 +1,7 @@
 //! Pieces that several pages have.
 
 use crate::client::Answer;
-use crate::format::{bare, count, duration, held, joined, maybe_duration, rate};
+use crate::format::{bare, count, counted, duration, held, joined, maybe_duration, rate};
 use crate::params::{queue_page, url};
 use crate::text::{self, line, sentence};
 use crate::view::View;
@@ -178,18 +178,24 @@ pub(super) const QUEUE_HEADS: [&str; 9] = [
 pub(super) fn queue_cells(row: &SummaryResponse) -> Markup {
     let none = FiguresResponse::default();
     let figures = row.figures.as_ref().unwrap_or(&none);
+    // A topic delivers nothing, and zeros would make it look empty.
+    let backlog = |number: String| if row.topic.is_some() { "–".to_owned() } else { number };
     html! {
-        th.name scope="row" { (queue_link(&row.name)) }
+        th.name scope="row" {
+            (queue_link(&row.name))
+            @if let Some(own) = &row.topic { div.quiet { "topic" @if row.trouble.is_none() { " with " (counted(own.messages, "message")) } } }
+            @if let Some(own) = &row.subscription { div.quiet { "subscription of " (text::name(&own.topic)) } }
+        }
         td.state.words { (concerns(figures)) }
         td.number data-label="ready" {
-            (held(row.messages.ready))
+            (backlog(held(row.messages.ready)))
             @if let Some(again @ 1..) = row.messages.redelivered { " " span.quiet { "(" (count(again)) " retrying)" } }
         }
         td.number data-label="oldest" { (maybe_duration(figures.oldest_ready_ms)) }
-        td.number data-label="in flight" { (held(row.messages.in_flight)) }
-        td.number data-label="dead" { (held(row.messages.dead)) }
-        td.number data-label="consumers" { (count(figures.consumers)) }
+        td.number data-label="in flight" { (backlog(held(row.messages.in_flight))) }
+        td.number data-label="dead" { (backlog(held(row.messages.dead))) }
+        td.number data-label="consumers" { (backlog(count(figures.consumers))) }
         td.number data-label="in/s" { (rate(figures.published_per_second)) }
-        td.number data-label="acked/s" { (rate(figures.acked_per_second)) }
+        td.number data-label="acked/s" { (backlog(rate(figures.acked_per_second))) }
     }
 }

@@ -1,16 +1,20 @@
 //! One queue. Why it waits comes first.
 
-use super::parts::{reasons, shown, tile};
-use super::{controls, dead, groups, job_list, jobs, message, queue_tables, schedules, states};
+use super::parts::{queue_link, reasons, shown, tile};
+use super::{
+    controls, dead, groups, job_list, jobs, message, queue_tables, schedules, states, topic,
+};
 use crate::chart::{self, RATE_SPANS, Series, Span, Timeline};
 use crate::client::{Answer, Problem};
-use crate::format::{bytes, held, maybe_duration};
+use crate::format::{bytes, count, held, maybe_duration};
 use crate::layout::Page;
 use crate::params::queue_api;
 use crate::text;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::http::responses::{ExplainedResponse, QueueHistoryResponse, QueueResponse};
+use plimsoll_broker::http::responses::{
+    ExplainedResponse, QueueHistoryResponse, QueueResponse, SummaryResponse,
+};
 use plimsoll_broker_core::access::Right;
 use plimsoll_broker_core::api::FoundState;
 
@@ -24,6 +28,9 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     }
     let queue: QueueResponse = view.client.get(&queue_api(name, "")).await?;
     let history = view.client.get(&chart::path(view, &queue_api(name, "/history"))).await;
+    if let Some(settings) = queue.settings.topic {
+        return Ok(topic::render(view, &queue, settings, &history).await);
+    }
     let state = match view.query.get("state") {
         "" => dead::is_filtered(view).then_some(FoundState::Dead),
         state => Some(FoundState::named(state).ok_or_else(Problem::no_page)?),
@@ -48,6 +55,7 @@ fn page(view: &View, queue: &QueueResponse, state: Option<FoundState>, tab: &Mar
             h1 { (text::name(name)) }
             @if view.may(Right::Declare) { (controls::pause(name, queue.summary.paused)) }
         }
+        @if let Some(own) = &queue.summary.subscription { p #topic { "Subscription of " (queue_link(&own.topic)) } }
         @if view.is_page() { (states::tabs(view, name, state)) }
         (tab)
     };
@@ -74,9 +82,8 @@ async fn summary(
     let schedules = schedules::of_queue(view, name).await;
     let has_schedules = !schedules.0.is_empty();
     let job_names = job_list::of_queue(view, name).await;
-    let has_ready = queue.summary.messages.ready > Some(0);
     html! {
-        div #explain data-live { (shown(Some(&explained), "The reasons for waiting", &|said| explain(said, has_ready))) }
+        div #explain data-live { (shown(Some(&explained), "The reasons for waiting", &|said| explain(said, &queue.summary))) }
         (numbers(queue, history))
         (groups)
         div #job-list data-live { (job_names) }
@@ -84,14 +91,14 @@ async fn summary(
         div #consumers data-live { (shown(consumers.as_ref(), "Consumers", &queue_tables::consumers)) }
         div #schedules data-live { (schedules) }
         div #throttles data-live { (queue_tables::throttles(view, queue)) }
-        (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
+        (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, "Next messages", next)))
         div #finished data-live { (finished) }
         div #balance data-live { (queue_tables::balance(queue)) }
         @if view.is_page() {
             (queue_tables::settings(view, queue))
-            @if view.may(Right::Publish) { (controls::send(name, &queue.settings)) }
+            @if view.may(Right::Publish) && queue.settings.is_queue() { (controls::send(name, &queue.settings)) }
             @if view.may(Right::Declare) && queue.balance.is_some_and(|balance| balance.missing != 0) { (controls::reconcile(name)) }
-            @if view.may(Right::Declare) { (controls::purge(name)) (controls::delete(queue, has_schedules)) }
+            @if view.may(Right::Declare) { (controls::purge(queue)) (controls::delete(queue, has_schedules)) }
         }
     }
 }
@@ -120,15 +127,18 @@ fn charts(view: &View, history: &QueueHistoryResponse) -> Markup {
     }
 }
 
-fn explain(said: &ExplainedResponse, has_ready: bool) -> Markup {
+fn explain(said: &ExplainedResponse, queue: &SummaryResponse) -> Markup {
+    let has_ready = queue.messages.ready > Some(0);
     html! {
         section.card {
             h2 { "Why messages wait" }
             dl.pairs {
-                dt { "Publishers" }
-                dd {
-                    (reasons(&said.publish))
-                    @if said.publish.is_empty() { "Nothing blocks publishers." }
+                @if queue.subscription.is_none() {
+                    dt { "Publishers" }
+                    dd {
+                        (reasons(&said.publish))
+                        @if said.publish.is_empty() { "Nothing blocks publishers." }
+                    }
                 }
                 dt { "Consumers" }
                 dd {
@@ -158,7 +168,10 @@ fn numbers(queue: &QueueResponse, history: &Answer<QueueHistoryResponse>) -> Mar
             (tile("Delayed or retrying", &held(messages.delayed.map(|delayed| delayed + due))))
             (tile("Dead", &held(messages.dead)))
             (tile("Consumers", &held(figures.map(|of| of.consumers))))
-            (tile("On disk", &bytes(queue.bytes_on_disk)))
+            @match &queue.summary.subscription {
+                Some(own) => (tile("Missed", &count(own.missed))),
+                None => (tile("On disk", &bytes(queue.bytes_on_disk))),
+            }
         }
     }
 }

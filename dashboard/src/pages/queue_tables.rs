@@ -11,7 +11,7 @@ use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::http::responses::{ConsumersResponse, FinishedResponse, QueueResponse};
 use plimsoll_broker_core::access::Right;
-use plimsoll_broker_core::api::FoundMessage;
+use plimsoll_broker_core::api::{FoundMessage, QueueSettings};
 
 const CONSUMERS_SHOWN: usize = 50;
 
@@ -148,8 +148,12 @@ fn outcomes(view: &View, said: &FinishedResponse, hits: &[FoundMessage]) -> Mark
 pub(super) fn settings(view: &View, queue: &QueueResponse) -> Markup {
     // By the names that the API and the command use, so a new setting needs nothing here.
     let settings = serde_json::to_value(&queue.settings).unwrap_or_default();
+    // Many settings of a queue mean nothing for a topic or a subscription. Those always have their defaults.
+    let is_queue = queue.settings.is_queue();
+    let hidden = if is_queue { Default::default() } else { QueueSettings::default().all_fields() };
+    let all = settings.as_object().into_iter().flatten();
     let rows = html! {
-        @for (name, value) in settings.as_object().into_iter().flatten() {
+        @for (name, value) in all.filter(|(name, value)| hidden.get(*name) != Some(*value)) {
             tr {
                 th scope="row" { code { (name) } }
                 td {
@@ -171,6 +175,7 @@ pub(super) fn settings(view: &View, queue: &QueueResponse) -> Markup {
         details #settings.card {
             summary { "Settings " span.quiet { "revision " (queue.summary.revision) } }
             (stacked("Settings of this queue", &["Name", "Value"], &rows))
+            @if !is_queue { p.quiet { "Other settings have their defaults, or apply only to queues." } }
         }
     }
 }

@@ -80,6 +80,8 @@ pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) 
                 (messages(view, meaning, &rows, false))
             } @else if found.next.is_some() {
                 p.quiet { "No match among " (counted(found.scanned, "message")) " so far. Click “Next” to search the rest." }
+            } @else if state == FoundState::Finished && queue.settings.subscription.is_some() {
+                p.quiet { "A subscription does not keep finished messages." }
             } @else if state == FoundState::Finished && queue.settings.result_retention_ms == 0 {
                 p.quiet { "This queue does not keep finished messages. Set " code { "result_retention_ms" } " to keep them." }
             } @else if after.is_empty() && !job.1.is_empty() {

@@ -8,6 +8,7 @@ import "./live.js";
 import "./access.js";
 import "./failures.js";
 import "./messages.js";
+import "./topics.js";
 import "./operating.js";
 import "./tls.js";
 import "./cluster.js";
