@@ -76,6 +76,15 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("read_skips_ahead", "restarts --single --features model", Seed(7)),
     ("page_keeps_no_files", "restarts --single --features model", Seed(13)),
     ("closed_pages_are_skipped", "restarts --single --features model", Seed(15)),
+    ("retention_passes_subscription", "restarts --single --features topics", Seed(12)),
+    ("missed_not_counted", "restarts --single --features topics", Seed(12)),
+    ("tail_skips_deleted", "restarts --single --features topics", Seed(12)),
+    ("replay_not_stored", "restarts --single --features topics", Seed(12)),
+    ("frees_for_subscriptions", "restarts --single --features topics", Seed(12)),
+    ("subscription_keeps_files", "restarts --single --features topics", Seed(12)),
+    ("backup_lacks_held", "restarts --single --features topics", Seed(12)),
+    ("topic_fills_disk", "forgotten --single", Seed(3)),
+    ("full_disk_stops_retention", "forgotten --single", Seed(2)),
 ];
 
 static OF_CLUSTER: OnceLock<Fault> = OnceLock::new();

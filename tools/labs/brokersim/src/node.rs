@@ -35,7 +35,7 @@ pub(crate) struct Settings {
     sync_after: Duration,
     snapshot_bytes: u64,
     recent_max: usize,
-    segment_size: u64,
+    pub(crate) segment_size: u64,
     always_journal: bool,
     shards_used: u8,
 }
@@ -97,7 +97,7 @@ pub(crate) struct State {
 pub(crate) struct Node {
     pub(crate) machine: usize,
     pub(crate) disk: Disk,
-    settings: Settings,
+    pub(crate) settings: Settings,
     state: Arc<Mutex<State>>,
 }
 

@@ -61,7 +61,7 @@ impl Plan {
             Scene::Storm => 2,
             Scene::Outage => 6,
             Scene::OldLender | Scene::Retention => 100,
-            Scene::MissingMessage | Scene::FlippedBits => 0,
+            Scene::MissingMessage | Scene::FlippedBits | Scene::Forgotten => 0,
             scene if ON_THE_SIDE.contains(&scene) || !scene.suits_cluster() => 0,
             _ => 20,
         });
@@ -71,7 +71,8 @@ impl Plan {
             | Feature::Groups
             | Feature::HeldKeys
             | Feature::Large
-            | Feature::Model => 0,
+            | Feature::Model
+            | Feature::Topics => 0,
             _ => 3,
         });
         // Drawn on the side, so that the seeds which tests name keep their runs.
@@ -94,7 +95,7 @@ impl Plan {
         let mut features = subset(chance, |feature| match feature {
             Feature::Model => 2,
             Feature::Load => 4,
-            Feature::HeldKeys => 0,
+            Feature::HeldKeys | Feature::Topics => 0,
             _ => 10,
         });
         features.extend(chance.bool().then_some(Feature::Model));
@@ -103,12 +104,16 @@ impl Plan {
 
     /// All is drawn in any case, so a run stays the same when its plan is given.
     pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
+        // With this number, the seeds that tests name draw no topics.
+        let mut for_topics = Rng::with_seed(chance.get_seed() ^ 0xb1);
         let draw = if self.single { Self::draw_for_single } else { Self::draw_for_cluster };
         let (mut scenes, mut features, faults) = draw(chance);
         let mut side = Rng::with_seed(chance.get_seed() ^ 0x0d);
         scenes.extend((side.u8(..20) == 0).then_some(Scene::MissingMessage));
         scenes.extend((side.u8(..20) == 0).then_some(Scene::FlippedBits));
         features.extend((side.u8(..4) == 0).then_some(Feature::HeldKeys));
+        features.extend((for_topics.u8(..4) == 0).then_some(Feature::Topics));
+        scenes.extend((for_topics.u8(..20) == 0).then_some(Scene::Forgotten));
         if self.scenes.is_empty() {
             self.scenes = scenes;
             // After other faults, leaders still move for a while, and nodes are on probation.

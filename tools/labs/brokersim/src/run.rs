@@ -134,7 +134,7 @@ async fn play(args: &Args, mut chance: Rng) {
     chance.seed(args.seed);
     for scene in &plan.scenes {
         say!("{scene:?}");
-        scene.play(&cluster, &backlog, &plan.faults, chance).await;
+        scene.play(&cluster, &backlog, &plan, chance).await;
         cluster.healthy().await;
     }
     drop(progress);

@@ -14,6 +14,7 @@ mod results;
 pub(crate) mod schedules;
 pub(crate) mod throttled;
 pub(crate) mod tokens;
+pub(crate) mod topics;
 mod transfers;
 mod unique;
 
@@ -46,6 +47,7 @@ pub(crate) enum Feature {
     Groups,
     Model,
     HeldKeys,
+    Topics,
 }
 
 impl Feature {
@@ -81,6 +83,7 @@ impl Feature {
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
             Self::Large => Box::pin(large::start(chance.fork()).await),
             Self::HeldKeys => Box::pin(held_keys::start(chance.fork()).await),
+            Self::Topics => Box::pin(topics::start(cluster.clone(), plan, chance.fork()).await),
             Self::Groups => Box::pin(groups::start(chance.fork()).await),
             Self::Cancelling => Box::pin(cancelling::start(chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),

@@ -23,7 +23,7 @@ const REPLICATED: &[&str] =
 const RECORDS: usize = 8_192;
 
 #[derive(Clone, Copy, Debug)]
-enum Harm {
+pub(super) enum Harm {
     Flipped,
     Cut,
     Emptied,
@@ -31,11 +31,11 @@ enum Harm {
 }
 
 impl Harm {
-    fn pick(chance: &mut Rng) -> Self {
+    pub(super) fn pick(chance: &mut Rng) -> Self {
         [Self::Flipped, Self::Cut, Self::Emptied, Self::Removed][chance.usize(..4)]
     }
 
-    fn strike(self, node: &Node, file: &Path, at: usize) {
+    pub(super) fn strike(self, node: &Node, file: &Path, at: usize) {
         say!("machine {}: {} is {self:?} at {at}", node.machine, file.display());
         let files = &node.disk.files;
         let cut =
@@ -151,7 +151,12 @@ pub(super) async fn while_running(cluster: &Cluster, backlog: &Queues, chance: &
 }
 
 /// Waits until a queue's file has these bytes, and says where.
-async fn written(what: &str, seconds: u64, node: &Node, wanted: &[u8]) -> (PathBuf, usize) {
+pub(super) async fn written(
+    what: &str,
+    seconds: u64,
+    node: &Node,
+    wanted: &[u8],
+) -> (PathBuf, usize) {
     let at = |file: PathBuf| {
         let bytes = node.disk.files.cached(&file).unwrap();
         Some((file, bytes.windows(wanted.len()).position(|bytes| bytes == wanted)?))
@@ -194,6 +199,18 @@ pub(super) async fn of_successors(cluster: &Cluster, chance: &mut Rng) {
     }
 }
 
+/// The nodes that have a queue's files. A single broker is restarted, which empties its journal.
+pub(super) async fn holders<'a>(cluster: &'a Cluster, queue: &str) -> Vec<&'a Node> {
+    if let Some(node) = cluster.single() {
+        node.stop().await;
+        node.start();
+        cluster.healthy().await;
+        return vec![node];
+    }
+    let shard = &cluster.healthy().await["shards"][super::service::shard_of(queue).await];
+    items(&shard["copies"]).map(|copy| cluster.numbered(&copy["node"]).unwrap()).collect()
+}
+
 /// A message is damaged on each node. It may die only if no node has a good copy, and all others are delivered.
 pub(super) async fn on_all_nodes(cluster: &Cluster, chance: &mut Rng) {
     const QUEUE: &str = "flipped";
@@ -212,19 +229,7 @@ pub(super) async fn on_all_nodes(cluster: &Cluster, chance: &mut Rng) {
         lines.into_iter().try_for_each(|line| done(line).map(drop))
     })
     .await;
-    let holders = match cluster.single() {
-        Some(node) => {
-            // That empties its journal.
-            node.stop().await;
-            node.start();
-            cluster.healthy().await;
-            vec![node]
-        }
-        None => {
-            let shard = &cluster.healthy().await["shards"][super::service::shard_of(QUEUE).await];
-            items(&shard["copies"]).map(|copy| cluster.numbered(&copy["node"]).unwrap()).collect()
-        }
-    };
+    let holders = holders(cluster, QUEUE).await;
     let (first, step) = (chance.usize(..COUNT - 10), chance.usize(..3));
     let mut places = Vec::new();
     for (nth, node) in holders.iter().enumerate() {

@@ -14,11 +14,13 @@ pub(crate) mod short_memory;
 mod single;
 mod slow;
 pub(crate) mod storm;
+mod topics;
 mod waiting_worker;
 mod witness;
 
 use crate::clients::{Feature, amqp, queues::Queues};
 use crate::cluster::Cluster;
+use crate::plan::Plan;
 use fastrand::Rng;
 use std::rc::Rc;
 
@@ -74,6 +76,8 @@ pub(crate) enum Scene {
     MissingMessage,
     /// A message is damaged on each node, at times the same one, and at times on full disks
     FlippedBits,
+    /// Nobody reads a subscription until its topic is refused at level soft
+    Forgotten,
     /// A single broker restarts again and again
     Restarts,
     /// The disk of a single broker goes from level to level
@@ -98,7 +102,7 @@ impl Scene {
             Self::Idle | Self::WaitingWorker | Self::Outage | Self::DueTimes => Some(30),
             Self::FullDisks | Self::FollowUps | Self::Retention => Some(60),
             // They are drawn on the side.
-            Self::MissingMessage | Self::FlippedBits => Some(0),
+            Self::MissingMessage | Self::FlippedBits | Self::Forgotten => Some(0),
             _ => None,
         }
     }
@@ -130,12 +134,12 @@ impl Scene {
         self,
         cluster: &Rc<Cluster>,
         backlog: &Queues,
-        faults: &[storm::Fault],
+        plan: &Plan,
         chance: &mut Rng,
     ) {
         match self {
-            Self::Storm => storm::storm(cluster, faults, chance).await,
-            Self::Outage => storm::outage(cluster, faults, chance).await,
+            Self::Storm => storm::storm(cluster, &plan.faults, chance).await,
+            Self::Outage => storm::outage(cluster, &plan.faults, chance).await,
             Self::LostEntries => damage::while_down(cluster, backlog, true, chance).await,
             Self::DamagedFiles => damage::while_down(cluster, backlog, false, chance).await,
             Self::BitRot => damage::while_running(cluster, backlog, chance).await,
@@ -151,6 +155,7 @@ impl Scene {
             Self::WaitingWorker => waiting_worker::play(cluster, chance).await,
             Self::MissingMessage => missing::play(cluster, chance).await,
             Self::FlippedBits => damage::on_all_nodes(cluster, chance).await,
+            Self::Forgotten => topics::forgotten(cluster, chance.bool(), chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
@@ -171,6 +176,14 @@ impl Scene {
             Self::Days => single::days(&cluster.nodes[0], chance).await,
             Self::Idle => single::idle(cluster, chance).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
+        }
+        let has_topic = matches!(self, Self::FullDisks | Self::BitRot | Self::FlippedBits);
+        if has_topic && plan.features.contains(&Feature::Topics) {
+            cluster.healthy().await;
+            match self {
+                Self::FullDisks => topics::forgotten(cluster, true, chance).await,
+                _ => topics::damaged(cluster, self == Self::FlippedBits, chance).await,
+            }
         }
     }
 }
