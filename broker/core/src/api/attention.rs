@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `storage`, `balance`, `damaged`, `many_dead`, `dead_trimmed`, `script`, `throttle`, `certificate`,
+    /// `disk`, `memory`, `storage`, `balance`, `damaged`, `many_dead`, `dead_trimmed`, `missed`, `script`, `throttle`, `certificate`,
     /// `admin_token`, `settings`, `demoted`, `cluster`, or a reason that `explain` gives for a queue.
     #[serde(deserialize_with = "super::label")]
     pub reason: Label,

@@ -13,7 +13,7 @@ pub struct AuditEntry {
     /// When, Unix milliseconds.
     pub at_ms: u64,
     /// `declare`, `delete`, `pause`, `resume`, `purge`, `reconcile`, `redrive`, `cancel`, `run`, `limits`, `rates`, `demote`, `token`, `cluster`,
-    /// `backup`, `restore`, `schedule`, `dead_trimmed` or `pressure`.
+    /// `backup`, `restore`, `schedule`, `replay`, `shrink`, `dead_trimmed` or `pressure`.
     pub action: String,
     /// The queue, if it was done to one.
     pub queue: Option<String>,

@@ -80,6 +80,10 @@ fn catalogue(copies: &mirror::Salvaged, losses: &mut Vec<String>) -> Result<Cata
             losses.push(format!("queue {:?} has lost its name and settings", name.as_str()));
         }
     }
+    for name in catalogue.remove_orphans() {
+        losses
+            .push(format!("subscription {:?} is left out: its topic is not known", name.as_str()));
+    }
     Ok(catalogue)
 }
 

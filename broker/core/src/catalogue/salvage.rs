@@ -62,6 +62,22 @@ impl Catalogue {
         Some(name)
     }
 
+    /// Removes the subscriptions whose topic is not listed, because no restore could declare them.
+    pub(crate) fn remove_orphans(&mut self) -> Vec<QueueName> {
+        let is_topic =
+            |name: &QueueName| self.get(name).is_some_and(|queue| queue.settings.topic.is_some());
+        let is_orphan = |queue: &&QueueMeta| {
+            queue.settings.subscribed_to().is_some_and(|topic| !is_topic(topic))
+        };
+        let orphans = Vec::from_iter(self.iter().filter(is_orphan).map(|queue| queue.name.clone()));
+        for name in &orphans {
+            if let Some(queue) = self.take(name) {
+                self.names.remove(&queue.id);
+            }
+        }
+        orphans
+    }
+
     fn force(&mut self, queue: QueueMeta) {
         let (id, name) = (queue.id, queue.name.clone());
         if let Some(replaced) = self.put(queue) {

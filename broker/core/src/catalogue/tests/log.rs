@@ -257,3 +257,21 @@ proptest! {
         let _ = written.load();
     }
 }
+
+#[test]
+fn a_salvage_leaves_out_the_subscriptions_of_a_lost_topic() {
+    let mut written = Written::new();
+    for topic in ["kept", "lost"] {
+        written.declare(topic, &serde_json::from_str(r#"{"topic":{}}"#).unwrap(), None);
+        let settings = serde_json::json!({ "subscription": { "topic": topic } });
+        written.declare(&format!("of-{topic}"), &serde_json::from_value(settings).unwrap(), None);
+    }
+    written.log.remove(3);
+    let records = written.log.iter().map(|record| Record::decode(record).unwrap());
+    let mut salvaged = Catalogue::salvage(8, records).unwrap();
+    assert_eq!(salvaged.remove_orphans(), [name("of-lost")]);
+    assert_eq!(
+        Vec::from_iter(salvaged.iter().map(|queue| queue.name.as_str())),
+        ["kept", "of-kept"]
+    );
+}

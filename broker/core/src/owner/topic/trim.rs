@@ -6,6 +6,7 @@ use crate::audit::{Action, counted};
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{Deliveries, SteadyClock};
 use crate::owner::shard::{Retained, Shard};
+use crate::share::Disks;
 use crate::state::position::{Boundary, Move, TOPIC_BAND};
 use plimsoll::error::ReadError;
 
@@ -73,6 +74,9 @@ impl Trimming {
         shard.queues.get_mut(&topic)?.is_held_back = is_held_back;
         // A date in the future says nothing of its age.
         let is_dated = self.oldest.is_some_and(|oldest| oldest.last_ms <= now.wall_ms);
+        if planted!("full_disk_stops_retention") && shard.shared.account.job_room().is_hard {
+            return None;
+        }
         if band.fresh() > 0 && !is_held_back && (is_due == Some(true) || !is_dated) {
             self.is_searching = true;
             search(shard, topic, Purpose::Trim(shrinks), move |all| {
@@ -121,7 +125,12 @@ fn cut(
     let behind =
         shard.subscriptions(topic).filter(|(_, state)| state.cursor(TOPIC_BAND) < to.offset);
     for subscription in Vec::from_iter(behind.map(|(runtime, _)| runtime.meta.id)) {
-        shard.reposition(subscription, Move::Miss(shard.time.wall_ms()), to);
+        let missed = Move::Miss(shard.time.wall_ms());
+        shard.reposition(
+            subscription,
+            if planted!("missed_not_counted") { how } else { missed },
+            to,
+        );
         deliveries.forget_all_reads(shard, subscription);
     }
     let before = count(shard);

@@ -86,7 +86,7 @@ pub(super) async fn answer(
         // NServiceBus does not start without the second, although it uses no stream.
         Route::FeatureFlags => json!([
             { "name": "quorum_queue", "state": "enabled", "desc": "A cluster replicates all stored queues." },
-            { "name": "stream_queue", "state": "enabled", "desc": "Only for clients that demand this flag. Plimsoll has no streams." },
+            { "name": "stream_queue", "state": "enabled", "desc": "Streams over AMQP 0-9-1, without the stream protocol." },
         ]),
         Route::WhoAmI => {
             let tags =

@@ -38,18 +38,23 @@ fn shown(
     let durable = flags.as_ref().is_none_or(|of| of.durable);
     let mut flags = flags.unwrap_or_default();
     flags.arguments.0.retain(|name, _| !name.starts_with("x-plimsoll-"));
+    let declared = flags.arguments.0.get("x-queue-type").and_then(Value::as_str);
+    let (kind, ready) = match &of.summary.topic {
+        Some(topic) => ("stream", topic.messages),
+        None => (declared.unwrap_or("classic"), counts.ready),
+    };
     Ok(json!({
         "name": short,
         "vhost": vhost,
-        "type": flags.arguments.0.get("x-queue-type").and_then(Value::as_str).unwrap_or("classic"),
+        "type": kind,
         "state": "running",
         "durable": durable,
         "auto_delete": flags.auto_delete,
         "arguments": flags.arguments,
         // NServiceBus waits a minute for this.
         "effective_policy_definition": {},
-        "messages": counts.ready + counts.in_flight,
-        "messages_ready": counts.ready,
+        "messages": ready + counts.in_flight,
+        "messages_ready": ready,
         "messages_unacknowledged": counts.in_flight,
         "consumers": consumers.get(&of.summary.name).unwrap_or(&of.consumers),
         "message_stats": { "publish_details": rate(0), "deliver_get_details": rate(1) },

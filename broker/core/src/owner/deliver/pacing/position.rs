@@ -8,7 +8,7 @@ use crate::owner::shard::{Loaded, Shard};
 use crate::throttle::key_of;
 
 impl Deliveries {
-    /// None unless the message is ready, or waits for its group. Takes nothing.
+    /// None unless the message is ready for a worker, or waits for its group. Takes nothing.
     pub(crate) fn position(
         &mut self,
         shard: &mut Shard<impl Sink>,
@@ -16,7 +16,8 @@ impl Deliveries {
         of: &Loaded,
     ) -> Option<Position> {
         self.pace(shard, queue);
-        let (state, pacing) = (shard.state.queue(queue)?, self.pacing(queue));
+        let state = shard.state.queue(queue).filter(|state| state.settings().topic.is_none())?;
+        let pacing = self.pacing(queue);
         if let Some(in_line) = state.group_waits(of.message.seq) {
             return Some(Position {
                 buckets: Vec::new(),
