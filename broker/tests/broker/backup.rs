@@ -129,7 +129,7 @@ pub(crate) async fn restore(caller: &Caller, records: &[(Record, Vec<u8>)]) -> R
     if !caller.check_restore(part(records, 0), RestoreNeeds::default()).await? {
         for (at, (record, _)) in records.iter().enumerate() {
             let first = match record {
-                Record::Queue(_) => 0,
+                Record::Queue(_) | Record::Unfinished(_) => 0,
                 Record::Message(one) => {
                     let earlier = messages(&records[..at]).into_iter();
                     earlier

@@ -37,6 +37,7 @@ mod space;
 mod start;
 mod steps;
 mod time;
+mod topics;
 mod transfer;
 mod unique;
 mod webhook_ids;

@@ -48,7 +48,7 @@ const NOT_PUBLISHING: &str = "Index Health Ready OpenApi Queues Show Explain Que
     Throttles Throttle Bucket DeclareThrottles Trace Schedules QueueSchedules Schedule DeleteSchedule PauseSchedule AmqpConnections \
     Routing Hold Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend Delete Purge Reconcile Pause Resume Cancel \
     RunNow SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy Backup CheckRestore AbortRestore \
-    RemoveRouting HoldKeys";
+    RemoveRouting HoldKeys ReadLog Replay";
 
 /// `jobs` has one dead message, and the tenant may publish one message a day.
 struct Quota {

@@ -6,19 +6,21 @@ use serde_json::json;
 use testkit::asynchronous::until;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-pub(crate) const ALLOWED: [(&str, &str); 18] = [
+pub(crate) const ALLOWED: [(&str, &str); 19] = [
     ("anybody", "Index Health Ready Webhook"),
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut Connection"),
     ("w", "Metrics Consumers Attention Audit Finished Jobs JobHistory Workers Events EventSocket"),
     ("pc", "Outcome"),
     ("w!", "Node Limits History Rates Tenants Cluster"),
     ("wcd", "Dead DeadGroups Search Throttles Throttle Bucket"),
-    ("c", "DeclareThrottles Trace"),
+    ("c", "DeclareThrottles Trace ReadLog"),
     ("wpcd", "Schedules QueueSchedules Schedule"),
     // To set one, `publish` is needed too. Without a body it is refused before that.
     ("d", "SetSchedule DeleteSchedule PauseSchedule"),
     // No right is enough alone: see `charges`.
     ("", "ResumeSchedule RunSchedule"),
+    // It needs `declare` and `consume`: see `topics`.
+    ("", "Replay"),
     ("w", "AmqpConnections"),
     ("wcd", "Routing"),
     ("cd", "Hold"),

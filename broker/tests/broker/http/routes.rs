@@ -18,6 +18,7 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "held-keys" => r#"{"holder":"x"}"#,
         "reconcile" => r#"{"action":"release"}"#,
         "redrive" => r#"{"all":true}"#,
+        "replay" => r#"{"from":"earliest"}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,
         "limits" if method == "PATCH" => r#"{"slow":{"max_delay":"40ms"}}"#,
         "rates" if method == "PATCH" => r#"{"demote_for":"1m"}"#,
@@ -49,6 +50,12 @@ async fn every_route_answers_as_it_is_documented() {
     // So that the headers of a budget are there.
     let rates = r#"{"default_tier":"t","tiers":{"t":{"per_second":100000}}}"#;
     served.ask_as("", "PATCH /rates", rates).await.is(200, "");
+    served.ask_as("", "PUT /queue/orders", r#"{"topic":{}}"#).await.is(201, "");
+    served
+        .ask_as("", "PUT /queue/billing", r#"{"subscription":{"topic":"orders"}}"#)
+        .await
+        .is(201, "");
+    served.ask_as("", "POST /queue/billing/pause", "").await.is(200, "");
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
             // Tokens would lock this test out, and events never end. `access`, `events` and `binary` have them, and the command's tests a cluster
@@ -63,6 +70,11 @@ async fn every_route_answers_as_it_is_documented() {
             {
                 continue;
             }
+            let queue = match path.rsplit('/').next() {
+                Some("log") => "orders",
+                Some("replay") => "billing",
+                _ => queue,
+            };
             let mut path = path.replace("{queue}", queue).replace("{throttle}", "a.t");
             if path.contains("{id}") {
                 let id = served.publish(queue, "one").await.json()["id"].clone();

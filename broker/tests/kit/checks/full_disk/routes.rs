@@ -53,6 +53,10 @@ pub(super) fn prepare(run: &mut Run, queue: &str) -> String {
     run.must(&format!("PUT /queue/{queue}/schedules/hourly"), json!({ "cron": "0 * * * *" }));
     run.must("POST /amqp/routing/add", json!({ "exchanges": { "all": { "durable": true } } }));
     run.must("POST /amqp/routing/add", binding(queue, 0));
+    let topic = format!("{queue}-topic");
+    run.must(&format!("PUT /queue/{topic}"), json!({ "topic": {} }));
+    run.must(&format!("PUT /queue/{queue}-reader"), json!({ "subscription": { "topic": topic } }));
+    run.publish(&topic, &[json!({ "payload": "x" })]);
     let token = run.must("POST /tokens", json!({ "rights": ["watch"] })).json();
     token["id"].as_str().unwrap().to_owned()
 }
@@ -62,6 +66,7 @@ pub(super) fn play(run: &mut Run, queue: &str, token: &str) {
     consume(run, queue);
     read(run, queue);
     change(run, queue);
+    topic(run, queue);
     restore(run, queue);
     for line in [
         format!("DELETE /queue/{queue}/messages/12"),
@@ -76,6 +81,16 @@ pub(super) fn play(run: &mut Run, queue: &str, token: &str) {
     run.must(&format!("POST /queue/{queue}/held-keys"), json!({ "holder": "x", "release": [1] }));
     run.must(&format!("POST /queue/{queue}/reconcile"), json!({ "action": "release" }));
     run.must(&format!("POST /queue/{queue}/purge"), json!({ "dead": true }));
+}
+
+fn topic(run: &mut Run, queue: &str) {
+    let (topic, reader) = (format!("{queue}-topic"), format!("{queue}-reader"));
+    let got = run.receive(&reader, 1);
+    run.settle(&reader, "ack", &got, json!({}));
+    run.must(&format!("GET /queue/{topic}/log"), Value::Null);
+    run.must(&format!("POST /queue/{reader}/pause"), json!({}));
+    run.must(&format!("POST /queue/{reader}/replay"), json!({ "from": "latest" }));
+    run.must(&format!("POST /queue/{topic}/purge"), json!({}));
 }
 
 fn consume(run: &mut Run, queue: &str) {
