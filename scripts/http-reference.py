@@ -22,6 +22,7 @@ MARK = "<!-- generated -->\n"
 # A route goes to the first page whose pattern is found in its `METHOD path`.
 PAGES = {
     "webhooks": r"/webhook/",
+    "topics": r"/(log|replay)$",
     "search": r"/search$|\{id\}/(run|trace)$|/dead/groups$",
     "jobs": r"/jobs|/workers$",
     "amqp": r"/amqp/",
