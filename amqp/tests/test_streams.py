@@ -210,6 +210,8 @@ class Subscriptions(Case):
         self.assertEqual(channel.queue_declare("billing", passive=True).method.message_count, 2)
         for arguments in (letters_to("failed"), {}):
             channel.queue_declare("billing", durable=True, arguments=arguments)
+        channel.exchange_declare("billing")
+        channel.queue_bind("billing", "billing")
         channel.basic_nack(take(channel, "billing")[0].delivery_tag)
         got = []
         channel.basic_consume("billing", lambda *delivery: got.append(delivery[1:]))
@@ -221,6 +223,7 @@ class Subscriptions(Case):
         until(lambda: not any(self.queue("billing")["messages"].values()))
         for text, act in [
             ('publish to "log"', lambda channel: channel.basic_publish("", "billing", b"")),
+            ("bind that", lambda channel: channel.queue_bind("billing", "amq.fanout")),
             ("it is not a stream", lambda channel: declare(channel, "billing")),
             ("subscriptions", lambda channel: channel.queue_delete("log")),
         ]:

@@ -92,7 +92,7 @@ impl Receipts {
         let (front, seal) = bytes.get(..len)?.split_first_chunk::<ID_LEN>()?;
         // One comparison, so that the time says nothing about where the first wrong byte is.
         let rest = self.seal(queue, front) ^ u128::from_le_bytes(seal.try_into().ok()?);
-        Some((id(front).filter(|_| rest % (1 << CHECKED_BITS) == 0)?, rest >> CHECKED_BITS))
+        Some((id(front).filter(|_| rest.is_multiple_of(1 << CHECKED_BITS))?, rest >> CHECKED_BITS))
     }
 
     fn seal(&self, queue: QueueId, front: &[u8; ID_LEN]) -> u128 {

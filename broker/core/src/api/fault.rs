@@ -35,7 +35,9 @@ impl fmt::Display for Full {
         let (Self { limit, depth, max, .. }, queue) = (self, self.queue.as_str());
         let cause = match *limit {
             Self::RETENTION => "its retention keeps them, so shorten that, or purge the topic",
-            Self::SUBSCRIPTION => "a subscription still needs them, so serve, purge or delete that",
+            Self::SUBSCRIPTION => {
+                "a subscription has them waiting or dead, so serve or delete it, or purge it with its dead messages"
+            }
             _ => {
                 let whose = if *limit == "broker.prefix_bytes" { "the prefix of " } else { "" };
                 return write!(

@@ -231,6 +231,10 @@ impl QueueSettings {
         static DEFAULTS: LazyLock<Map<String, Value>> =
             LazyLock::new(|| QueueSettings::default().all_fields());
         let (allowed, reason) = match self {
+            Self { topic: Some(_), subscription: Some(_), .. } => (
+                &TOPIC_HAS[..],
+                "a queue is either a topic or a subscription, and stays what it is",
+            ),
             Self { topic: Some(_), .. } => (&TOPIC_HAS[..], "a topic does not have this setting"),
             Self { subscription: Some(_), .. } => {
                 (&SUBSCRIPTION_HAS[..], "a subscription does not have this setting")

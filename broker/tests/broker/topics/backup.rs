@@ -56,6 +56,8 @@ async fn each_message_is_saved_once_and_each_subscription_gets_its_own_back() {
         Err(Fault::MessagesDeleted(Seq(203)))
     ));
     orders.publish("7").await;
+    let shown = async || orders.broker.show(&orders.queue).await.unwrap().summary.topic.unwrap();
+    orders.until(SECOND, async || shown().await.first_id == "203").await;
     assert_eq!(
         ids(&orders.log(Position::Id(Seq(206))).await.unwrap()).len(),
         2,

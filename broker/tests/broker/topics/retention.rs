@@ -126,7 +126,11 @@ async fn a_large_topic_on_a_short_disk_says_what_holds_it() {
     let billing = orders.subscribe("billing", json!({})).await;
     orders.publish_all(bulk(2_000)).await;
     make_soft(&orders).await;
-    assert_eq!(refusal(&orders).await, Some("retention"));
+    assert_eq!(refusal(&orders).await, Some("subscription"), "also within the retention");
+    for _ in 0..12 {
+        billing.settle(Verb::Ack, &billing.take(100).await).await;
+    }
+    orders.until(SECOND, async || refusal(&orders).await == Some("retention")).await;
     assert_eq!(
         orders
             .broker
@@ -139,7 +143,7 @@ async fn a_large_topic_on_a_short_disk_says_what_holds_it() {
         None
     );
     orders.pass(DAY).await;
-    orders.until(SECOND, async || refusal(&orders).await == Some("subscription")).await;
+    orders.until(SECOND, async || orders.kept().await == 800).await;
     billing.drain().await;
     orders.until(SECOND, async || orders.kept().await == 0).await;
     assert_eq!(refusal(&orders).await, None);

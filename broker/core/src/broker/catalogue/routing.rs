@@ -65,6 +65,9 @@ impl Store {
         let exchange = |name: &QueueName| {
             topology.exchange(name).map(drop).ok_or_else(|| RoutingError::NoExchange(name.clone()))
         };
+        let is_subscription = |name| {
+            self.registry.find(name).is_ok_and(|listed| listed.summary(name).subscription.is_some())
+        };
         let adds = matches!(change, Change::Exchange(..) | Change::Queue(..) | Change::Bind(_));
         if adds && self.cluster.is_some() && topology.bytes() >= CLUSTER_BYTES_MAX {
             let why = "a cluster has at most 6 MiB of exchanges, bindings and arguments of queues";
@@ -80,6 +83,13 @@ impl Store {
                 exchange(&binding.source)?;
                 match &binding.destination {
                     Destination::Exchange(name) => exchange(name)?,
+                    // Every publish to that exchange would fail. Frameworks bind each queue to one of its own name.
+                    Destination::Queue(name)
+                        if *name != binding.source && is_subscription(name) =>
+                    {
+                        let why = "a subscription gets messages only from its topic; bind that";
+                        return Err(Fault::Invalid(why.into()).into());
+                    }
                     Destination::Queue(name) if topology.queue(name).is_some() => {}
                     Destination::Queue(name) => drop(self.registry.find(name)?),
                 }

@@ -16,7 +16,7 @@ use crate::message::{self, Life, Reference};
 use crate::owner::command::Ends;
 use crate::owner::shard::{
     Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Sources,
-    Unmoved, confirmed_bytes, message_of, unwrap_relocated,
+    Unmoved, confirmed_bytes, last_where, message_of, unwrap_relocated,
 };
 use crate::state::memory::{LOG, QUEUE, of_backlog};
 use crate::state::{self, Queue, Waiting};
@@ -538,7 +538,13 @@ pub(super) fn confirm_log(
         // Nothing says which numbers the lost messages had.
         next = Seq(next.max(first).max(queue.next_seq()).0.saturating_add(ID_GAP));
     }
-    queue.confirmed(band, end, last.map_or(0, |head| head.total), next);
+    // A topic's retention needs sums that go on rising after a damaged message, whose size is not known.
+    let readable = || {
+        queue.settings().topic?;
+        Some(last_where(log, log.head()..end, |_| true, &mut None).ok()??.bytes + 1)
+    };
+    let total = last.map(|head| head.total).or_else(readable).unwrap_or(0);
+    queue.confirmed(band, end, total, next);
     restore_relocated(&mut queue, id, band, &log.own, side);
     let (from, to) = (queue.floor(band), log.head());
     if from < to {

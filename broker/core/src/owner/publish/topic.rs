@@ -19,7 +19,7 @@ pub(super) fn prepare(
         (message.priority, message.ttl_ms, message.delay_ms) = (Band::DEFAULT, None, 0);
         message.fairness_key = None;
     } else if is_moving(message) {
-        let why = "a topic or a subscription takes no dead letters, and no messages of a redrive";
+        let why = "a topic or a subscription takes no dead letters, and no messages of a redrive; replay a subscription instead";
         return Err(Fault::Invalid(why.into()));
     }
     settings.check_publish(message)?;

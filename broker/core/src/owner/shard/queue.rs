@@ -11,6 +11,7 @@ use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::logs::Log;
 use crate::message::{Life, Reference};
 use crate::owner::command::{Ends, Pin};
+use crate::state::position::Boundary;
 use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -244,6 +245,8 @@ pub(crate) struct Runtime {
     pub(crate) subscriptions: Vec<QueueId>,
     /// A topic's oldest message stays only because a subscription needs it.
     pub(crate) is_held_back: bool,
+    /// The boundary after a topic's oldest message, as last read.
+    pub(crate) oldest: Option<Boundary>,
     /// Dropping it wakes those who wait for a topic's next message.
     pub(crate) tails: Option<tokio::sync::watch::Sender<()>>,
 }
@@ -271,6 +274,7 @@ impl Runtime {
             topic: None,
             subscriptions: Vec::new(),
             is_held_back: false,
+            oldest: None,
             tails: None,
         }
     }

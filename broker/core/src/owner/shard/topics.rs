@@ -42,9 +42,12 @@ impl Runtime {
         &self,
         state: &Queue,
     ) -> (Option<TopicFigures>, Option<SubscriptionFigures>) {
-        let topic = self.is_topic().then(|| TopicFigures {
-            messages: state.counts().ready,
-            first_id: state.beginning().next_id().max(self.meta.first_seq()).to_string(),
+        let topic = self.is_topic().then(|| {
+            // Restored messages have lower ids than the queue gives.
+            let oldest = self.oldest.filter(|oldest| oldest.offset > state.cursor(TOPIC_BAND));
+            let next = state.beginning().next_id().max(self.meta.first_seq());
+            let first_id = oldest.map_or(next.0, |oldest| oldest.last_id).to_string();
+            TopicFigures { messages: state.counts().ready, first_id }
         });
         let subscription = self.meta.settings.subscribed_to().map(|topic| SubscriptionFigures {
             topic: topic.as_str().to_owned(),
@@ -146,11 +149,14 @@ impl<D: Sink> Shard<D> {
         let has_dead = |(_, state): (_, &Queue)| {
             state.dead_bytes() > depth / 2 && state.floor(TOPIC_BAND) < beginning
         };
-        let limit = match runtime.is_held_back || self.subscriptions(topic).any(has_dead) {
-            true => Full::SUBSCRIPTION,
-            false if shrinks => return None,
-            false => Full::RETENTION,
-        };
+        let is_stuck = runtime.is_held_back || self.subscriptions(topic).any(has_dead);
+        if shrinks && !is_stuck {
+            return None;
+        }
+        // If a subscription needs most messages, a shorter retention would gain little.
+        let end = self.state.queue(topic)?.band(TOPIC_BAND)?.end();
+        let is_needed = self.needed_from(topic).0 < beginning.0.midpoint(end.0);
+        let limit = if is_stuck || is_needed { Full::SUBSCRIPTION } else { Full::RETENTION };
         Some(Full { queue: runtime.meta.name.clone(), limit, depth, max, retry_after: HINT })
     }
 }

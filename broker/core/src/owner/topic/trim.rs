@@ -1,11 +1,11 @@
 //! Deletes a topic's oldest messages: for its retention, for lack of space, or on request. Never one that a subscription holds.
 
 use super::{Purpose, Sink, search};
-use crate::api::{Fault, Position, Purged, QueueId, WhenDiskLow};
+use crate::api::{Fault, Purged, QueueId, WhenDiskLow};
 use crate::audit::{Action, counted};
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{Deliveries, SteadyClock};
-use crate::owner::shard::{Retained, Shard};
+use crate::owner::shard::{Retained, Shard, last_where};
 use crate::share::Disks;
 use crate::state::position::{Boundary, Move, TOPIC_BAND};
 use plimsoll::error::ReadError;
@@ -23,13 +23,13 @@ struct Retention {
 }
 
 impl Retention {
-    /// Blocks.
-    fn point(self, retained: &Retained) -> Result<Boundary, ReadError> {
-        let first = retained.locate(Position::Time(self.before_ms))?;
-        if self.bytes <= first.bytes {
-            return Ok(first);
-        }
-        Retained { first, ..retained.clone() }.last_where(|found| found.bytes <= self.bytes)
+    /// Damage can only make the point an earlier one, which is safe. Blocks.
+    fn point(self, Retained { log, first, end }: &Retained) -> Result<Boundary, ReadError> {
+        let Some(log) = log else { return Ok(*first) };
+        let young = log.own.offset_for_time(self.before_ms)?;
+        let end = if self.bytes > first.bytes { *end } else { young.min(*end) };
+        let may_go = |found: &Boundary| found.offset <= young || found.bytes <= self.bytes;
+        Ok(last_where(log, first.offset..end, may_go, &mut None)?.unwrap_or(*first))
     }
 }
 
@@ -99,6 +99,11 @@ impl Trimming {
         let Ok((to, next)) = found else { return };
         let deleted = cut(shard, deliveries, topic, Move::Expire, to);
         self.oldest = next.filter(|_| deleted.is_some());
+        if let Some(runtime) = shard.queues.get_mut(&topic)
+            && std::mem::replace(&mut runtime.oldest, self.oldest) != self.oldest
+        {
+            shard.touch(topic);
+        }
         if let Some(count @ 1..) = deleted.filter(|_| shrinks) {
             let detail =
                 format!("{} deleted, because disk space is low", counted(count, "message"));
@@ -142,7 +147,8 @@ fn cut(
 pub(crate) fn purge(shard: &mut Shard<impl Sink>, topic: QueueId, answer: ReplyTo<Purged>) {
     let needed_from = shard.needed_from(topic);
     search(shard, topic, Purpose::Purge(answer), move |all| {
-        Retained { end: all.end.min(needed_from), ..all }.locate(Position::Latest)
+        let everything = Retention { before_ms: 0, bytes: u64::MAX };
+        everything.point(&Retained { end: all.end.min(needed_from), ..all })
     });
 }
 

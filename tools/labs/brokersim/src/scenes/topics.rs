@@ -55,7 +55,7 @@ pub(super) async fn forgotten(cluster: &Cluster, at_zero: bool, chance: &mut Rng
     // A journal and a reserve make their first files meanwhile.
     wait::millis(2_000).await;
     hold_full(&nodes[..chance.usize(1..=nodes.len())], free, async {
-        is_refused(&topic, "retention").await;
+        is_refused(&topic, "subscription").await;
         until("the disk stays at level soft", 30, async || nodes[0].is_at("soft").await).await;
         fill(&other, 5).await;
         if !purges {

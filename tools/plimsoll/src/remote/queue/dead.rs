@@ -66,10 +66,15 @@ impl Dead {
 pub(super) async fn elsewhere(queue: &Queue) -> Result<(), Failure> {
     let name = printable(queue.name());
     // Only a hint: if it cannot be had, the answer stands without it.
-    let letters = queue.show().await.ok().and_then(|view| view.settings.dead_letter_queue);
-    if let Some(letters) = letters.as_deref().map(printable) {
+    if let Ok(view) = queue.show().await
+        && let Some(letters) = view.settings.dead_letter_queue.as_deref().map(printable)
+    {
+        let way = match view.settings.subscription {
+            Some(_) => "only a replay".to_owned(),
+            None => format!("`plimsoll queue redrive {letters} --all`"),
+        };
         output::note(format_args!(
-            "dead messages of {name} move to {letters}; `plimsoll queue redrive {letters} --all` brings them back"
+            "dead messages of {name} move to {letters}; {way} brings them back"
         ));
         return Ok(());
     }
