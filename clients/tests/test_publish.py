@@ -24,13 +24,15 @@ class Publish(Case):
     def test_the_types_have_each_setting_of_the_openapi_document(self):
         root = Path(__file__).parents[2]
         schemas = json.loads((root / "broker/http/openapi.json").read_text())["components"]["schemas"]
-        # Only the broker sets it.
-        settings = schemas["QueueSettings"]["properties"].keys() - {"restoring"}
+        settings = {name for kind in ("Queue", "Topic", "Subscription") for name in schemas[f"{kind}Settings"]["properties"]}
+        # Only the broker sets the first. The clients take the fields of the other two beside a queue's.
+        settings -= {"restoring", "topic", "subscription"}
         for file, types, field in [
-            ("python/src/plimsoll_client/_options.py", r"class Queue(?:Settings|Config)\(.*?\n\n\n", r"\n    (\w+):"),
-            ("node/src/options.ts", r"interface QueueSettings .*?\n}", r"\n  (\w+)\?:"),
+            ("python/src/plimsoll_client/_options.py", r"class \w+(?:Settings|Config)\(.*?\n\n\n", r"\n    (\w+):"),
+            ("node/src/*.ts", r"interface (?:QueueSettings|TopicSettings|SubscriptionOptions) .*?\n}", r"\n  (\w+)\?:"),
         ]:
-            names = re.findall(field, "".join(re.findall(types, (root / "clients" / file).read_text(), re.DOTALL)))
+            source = "".join(path.read_text() for path in (root / "clients").glob(file))
+            names = re.findall(field, "".join(re.findall(types, source, re.DOTALL)))
             self.assertEqual({re.sub("([A-Z])", r"_\1", name).lower() for name in names}, settings, file)
 
     def test_throttles_are_a_setting(self):
