@@ -12,6 +12,13 @@ export function fillDisk(t, left = 65_536) {
   const ballast = join(DISK, "ballast");
   const { bavail, bsize } = statfsSync(DISK);
   t.after(() => rmSync(ballast));
-  writeFileSync(ballast, Buffer.alloc(bavail * bsize - left));
-  return (bytes) => truncateSync(ballast, statSync(ballast).size - bytes);
+  const giveBack = (bytes) => truncateSync(ballast, statSync(ballast).size - bytes);
+  try {
+    writeFileSync(ballast, Buffer.alloc(bavail * bsize - left));
+  } catch (error) {
+    // A broker has taken the rest meanwhile.
+    if (error.code !== "ENOSPC") throw error;
+    giveBack(left);
+  }
+  return giveBack;
 }
