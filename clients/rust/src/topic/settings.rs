@@ -83,14 +83,9 @@ impl From<u64> for Position {
 
 impl From<SystemTime> for Position {
     fn from(time: SystemTime) -> Self {
-        const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
         // A year has four digits.
         const LATEST: Duration = Duration::from_secs(250_000_000_000);
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default().min(LATEST);
-        // Its fields have fixed widths: `Sun, 06 Nov 1994 08:49:37 GMT`.
-        let date = httpdate::fmt_http_date(UNIX_EPOCH + since);
-        let (day, year, clock) = (&date[5..7], &date[12..16], &date[17..25]);
-        let month = MONTHS.find(&date[8..11]).unwrap_or(0) / 3 + 1;
-        Self(format!("{year}-{month:02}-{day}T{clock}.{:03}Z", since.subsec_millis()))
+        Self(humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string())
     }
 }
