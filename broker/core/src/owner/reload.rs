@@ -36,7 +36,6 @@ impl Owner {
         dead_letters.reset();
         observer.reset();
         reclaimer.reset();
-        self.topics.reset();
         let contents = loader.reset(shard, loaded);
         let least_bytes = contents.least_bytes;
         let lost = shard.reset(contents);

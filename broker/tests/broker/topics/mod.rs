@@ -7,8 +7,11 @@ mod retention;
 
 use broker_tests::common::name;
 use broker_tests::scene::{Scene, of, texts};
+use plimsoll::{NewRecord, WriteClass};
 use plimsoll_broker_core::api::{Fault, LogPage, NewMessage, Position, Seq, Verb};
 use plimsoll_broker_core::broker::Broker;
+use plimsoll_broker_core::event::Entry;
+use plimsoll_broker_core::state::Shard;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -123,6 +126,25 @@ async fn a_subscription_starts_where_it_says() {
     for (start, expected) in starts.into_iter().zip(["1 2 3 4 5", "2 3 4 5", "3 4 5", "5", "5"]) {
         assert_eq!(orders.at(start).drain().await, expected, "{start}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_is_lost_skips_no_backlog() {
+    let (mut orders, latest) =
+        (topic(json!({})).await, json!({ "subscription": { "start": "latest" } }));
+    orders.publish("1").await;
+    orders.pass(SECOND).await;
+    orders.subscribe("billing", latest.clone()).await;
+    orders.publish("2 3").await;
+    let (node, log) = orders.open("broker/events/02").await;
+    for entry in Entry::snapshot(Shard::new().snapshot()) {
+        let mut bytes = Vec::new();
+        entry.encode(&mut bytes);
+        log.publish(WriteClass::Acknowledge, &[NewRecord::new(&bytes)]).unwrap();
+    }
+    orders.crash().await;
+    drop((log, node));
+    assert_eq!(orders.subscribe("billing", latest).await.drain().await, "2 3");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,6 @@
 use super::{Done, Sink};
 use crate::api::{Band, Cancelled, Fault, MessageState, MessageView, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
-
 use crate::owner::command::{Command, Deed, ReplyTo};
 use crate::owner::deliver::{self, Deliveries, FollowUp};
 use crate::owner::publish::Publishes;

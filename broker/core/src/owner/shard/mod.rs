@@ -276,7 +276,7 @@ impl<D: Sink> Shard<D> {
                 let id = meta.id;
                 self.next_seq.insert(id, meta.first_seq());
                 self.topics.extend(meta.settings.topic.map(|_| (meta.name.clone(), id)));
-                self.queues.insert(id, Runtime::new(meta));
+                self.queues.insert(id, Runtime { is_newly_declared: true, ..Runtime::new(meta) });
                 link(&mut self.queues, &self.topics, id);
             }
         }

@@ -239,13 +239,15 @@ pub(crate) struct Runtime {
     pub(crate) memory: crate::share::StateBytes,
     /// The part of that charge which changes only with the settings.
     pub(crate) settings_memory: u64,
+    /// It was declared after its shard was loaded.
+    pub(crate) is_newly_declared: bool,
     /// Of a subscription.
     pub(crate) topic: Option<QueueId>,
     /// Of a topic.
     pub(crate) subscriptions: Vec<QueueId>,
     /// A topic's oldest message stays only because a subscription needs it.
     pub(crate) is_held_back: bool,
-    /// The boundary after a topic's oldest message, as last read.
+    /// The boundary after a topic's oldest message, as last read. It saves a read while that message stays.
     pub(crate) oldest: Option<Boundary>,
     /// Dropping it wakes those who wait for a topic's next message.
     pub(crate) tails: Option<tokio::sync::watch::Sender<()>>,
@@ -271,6 +273,7 @@ impl Runtime {
             closing: Weak::new(),
             held_back: HeldBack::default(),
             memory: Default::default(),
+            is_newly_declared: false,
             topic: None,
             subscriptions: Vec::new(),
             is_held_back: false,

@@ -51,11 +51,6 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    /// After the shard was loaded again.
-    pub(super) fn reset(&mut self) {
-        self.trimming.values_mut().for_each(trim::Trimming::reset);
-    }
-
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
         self.trimming.remove(&queue);
     }

@@ -14,9 +14,6 @@ use crate::state::pages::Summary;
 use crate::state::position::{Boundary, Move, TOPIC_BAND};
 use plimsoll::Offset;
 
-/// A start that is later than this goes by the time of the declaration. Its event may have been lost to damage, with a backlog behind it.
-const LATE_MS: u64 = 10_000;
-
 /// Answers when a subscription's start is durable.
 pub(crate) fn start(shard: &mut Shard<impl Sink>, queue: QueueId, answer: ReplyTo<()>) {
     let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue)) else {
@@ -27,13 +24,10 @@ pub(crate) fn start(shard: &mut Shard<impl Sink>, queue: QueueId, answer: ReplyT
     else {
         return shard.answer_when_durable(answer, Ok(()));
     };
-    let position = match (settings.start, runtime.meta.created_ms) {
-        (Position::Latest, created_ms)
-            if shard.time.wall_ms() > created_ms.saturating_add(LATE_MS) =>
-        {
-            Position::Time(created_ms)
-        }
-        (position, _) => position,
+    let position = match settings.start {
+        // Its start may have been lost to a crash or to damage, with a backlog behind it.
+        Position::Latest if !runtime.is_newly_declared => Position::Time(runtime.meta.created_ms),
+        position => position,
     };
     search(shard, queue, Purpose::Start(answer), move |retained| retained.locate(position));
 }

@@ -36,16 +36,10 @@ impl Retention {
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
     clock: SteadyClock,
-    /// The boundary after the oldest message. It saves a read while that message stays.
-    oldest: Option<Boundary>,
     is_searching: bool,
 }
 
 impl Trimming {
-    pub(super) const fn reset(&mut self) {
-        self.oldest = None;
-    }
-
     /// Searches the retention point, if that may have passed the oldest message.
     pub(super) fn look(&mut self, shard: &mut Shard<impl Sink>, topic: QueueId) -> Option<()> {
         let runtime =
@@ -65,15 +59,15 @@ impl Trimming {
             before_ms: age.map_or(0, |age| self.clock.cutoff_ms(now, age)),
             bytes: size.map_or(0, |size| band.total().saturating_sub(size)),
         };
-        self.oldest.take_if(|oldest| oldest.offset <= band.cursor());
-        let is_due = self.oldest.map(|oldest| {
+        let oldest = runtime.oldest.filter(|oldest| oldest.offset > band.cursor());
+        let is_due = oldest.map(|oldest| {
             oldest.last_ms < retention.before_ms || (1..=retention.bytes).contains(&oldest.bytes)
         });
         let needed_from = shard.needed_from(topic);
         let is_held_back = is_due == Some(true) && needed_from <= band.cursor();
         shard.queues.get_mut(&topic)?.is_held_back = is_held_back;
         // A date in the future says nothing of its age.
-        let is_dated = self.oldest.is_some_and(|oldest| oldest.last_ms <= now.wall_ms);
+        let is_dated = oldest.is_some_and(|oldest| oldest.last_ms <= now.wall_ms);
         if planted!("full_disk_stops_retention") && shard.shared.account.job_room().is_hard {
             return None;
         }
@@ -98,9 +92,9 @@ impl Trimming {
         // The next round tries again. Readers report a log that cannot be read.
         let Ok((to, next)) = found else { return };
         let deleted = cut(shard, deliveries, topic, Move::Expire, to);
-        self.oldest = next.filter(|_| deleted.is_some());
+        let oldest = next.filter(|_| deleted.is_some());
         if let Some(runtime) = shard.queues.get_mut(&topic)
-            && std::mem::replace(&mut runtime.oldest, self.oldest) != self.oldest
+            && std::mem::replace(&mut runtime.oldest, oldest) != oldest
         {
             shard.touch(topic);
         }
