@@ -249,5 +249,5 @@ brokers() {
     cargo fmt --manifest-path benches/brokers/Cargo.toml --check
     cargo clippy "${BROKERS[@]}" --all-targets -- -D warnings
     cargo test "${BROKERS[@]}"
-    cargo run "${BROKERS[@]}" -- --quick --only flow-16,drain --plimsoll "$PROGRAM" --dir "$SCRATCH"
+    cargo run "${BROKERS[@]}" -- --quick --only flow-16,drain,topic-3 --plimsoll "$PROGRAM" --dir "$SCRATCH"
 }

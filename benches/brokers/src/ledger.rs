@@ -1,4 +1,4 @@
-//! Makes the messages of a turn, and checks that each arrives once and unchanged.
+//! Makes the messages of a turn, and checks that each arrives unchanged, and once at each subscription.
 
 use crate::payloads::Payload;
 use anyhow::{Context, Result, ensure};
@@ -16,9 +16,16 @@ pub(crate) struct Ledger {
 
 #[derive(Default)]
 struct Made {
-    /// The payload of each message and when it was made, until it arrives.
-    messages: Vec<Option<(&'static [u8], Instant)>>,
+    messages: Vec<Entry>,
     bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Entry {
+    payload: &'static [u8],
+    made: Instant,
+    /// A bit for each subscription at which it has arrived.
+    arrived: u64,
 }
 
 pub(crate) fn micros(from: Instant, to: Instant) -> u32 {
@@ -50,7 +57,11 @@ impl Ledger {
         let payloads = self.payload.take(count);
         let mut made = self.made.lock().unwrap();
         let first = made.messages.len() as u64;
-        made.messages.extend(payloads.iter().map(|&payload| Some((payload, now))));
+        made.messages.extend(payloads.iter().map(|&payload| Entry {
+            payload,
+            made: now,
+            arrived: 0,
+        }));
         made.bytes += payloads.iter().map(|payload| NUMBER + payload.len()).sum::<usize>();
         drop(made);
         (first..)
@@ -59,15 +70,19 @@ impl Ledger {
             .collect()
     }
 
-    /// Returns the microseconds since the message was made.
-    pub(crate) fn arrive(&self, message: &[u8], now: Instant) -> Result<u32> {
+    /// Returns the microseconds since the message was made. A queue counts as subscription 0.
+    pub(crate) fn arrive(&self, subscription: usize, message: &[u8], now: Instant) -> Result<u32> {
         let (number, payload) = message.split_first_chunk().context("a message was cut short")?;
-        let number = usize::try_from(u64::from_be_bytes(*number))?;
-        let found = self.made.lock().unwrap().messages.get_mut(number).map(Option::take);
-        let found = found.context("a message came that nobody published")?;
-        let (sent, made) = found.context("a message came twice")?;
-        ensure!(payload == sent, "a message was changed, or is of an earlier turn");
-        Ok(micros(made, now))
+        let (number, bit) = (usize::try_from(u64::from_be_bytes(*number))?, 1 << subscription);
+        let mut made = self.made.lock().unwrap();
+        let entry =
+            made.messages.get_mut(number).context("a message came that nobody published")?;
+        let sent = *entry;
+        entry.arrived |= bit;
+        drop(made);
+        ensure!(sent.arrived & bit == 0, "a message came twice");
+        ensure!(payload == sent.payload, "a message was changed, or is of an earlier turn");
+        Ok(micros(sent.made, now))
     }
 }
 
@@ -85,8 +100,10 @@ mod tests {
             let messages = [ledger.make(300, now), ledger.make(1, now)].concat();
             assert_eq!((ledger.count(), ledger.bytes()), (301, messages.concat().len()));
             for message in messages.iter().rev() {
-                assert_eq!(ledger.arrive(message, now + Duration::from_micros(7)).unwrap(), 7);
-                assert!(ledger.arrive(message, now).is_err());
+                assert_eq!(ledger.arrive(0, message, now + Duration::from_micros(7)).unwrap(), 7);
+                assert!(ledger.arrive(0, message, now).is_err());
+                assert!(ledger.arrive(1, message, now).is_ok());
+                assert!(ledger.arrive(1, message, now).is_err());
             }
         }
     }
@@ -96,13 +113,13 @@ mod tests {
         for payload in PAYLOADS {
             let (ledger, now) = (Ledger::new(payload), Instant::now());
             let messages = ledger.make(3, now);
-            assert!(ledger.arrive(&messages[0][..3], now).is_err());
-            assert!(Ledger::new(payload).arrive(&messages[0], now).is_err());
-            assert!(ledger.arrive(&Ledger::new(payload).make(1, now)[0], now).is_err());
-            assert!(ledger.arrive(&messages[1][..100], now).is_err());
+            assert!(ledger.arrive(0, &messages[0][..3], now).is_err());
+            assert!(Ledger::new(payload).arrive(0, &messages[0], now).is_err());
+            assert!(ledger.arrive(0, &Ledger::new(payload).make(1, now)[0], now).is_err());
+            assert!(ledger.arrive(0, &messages[1][..100], now).is_err());
             let mut changed = messages[2].to_vec();
             *changed.last_mut().unwrap() ^= 1;
-            assert!(ledger.arrive(&changed, now).is_err());
+            assert!(ledger.arrive(0, &changed, now).is_err());
         }
     }
 }

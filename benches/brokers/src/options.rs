@@ -21,7 +21,7 @@ pub(crate) struct Options {
     /// How many processes each system runs as: 1, or 3 with a replica of every queue on each.
     #[arg(long, value_name = "N", default_value = "1", value_parser = nodes)]
     pub(crate) nodes: usize,
-    /// Only these rows, each perhaps with one way to use clients, as in drain:each. `main` and `latency` are sets of rows.
+    /// Only these rows, each perhaps with one way to use clients, as in drain:each. `main`, `topics` and `latency` are sets of rows.
     #[arg(long, value_delimiter = ',', value_name = "ROW[:CLIENTS]", value_parser = choice)]
     only: Vec<Choice>,
     /// Only these systems: plimsoll (all builds), a build's label, valkey, redis, postgres, rabbitmq, rabbitmq-classic, nats.
@@ -87,7 +87,7 @@ fn choice(text: &str) -> Result<Choice, String> {
     };
     if !ROWS.iter().any(|row| row.is_in(name)) {
         return Err(format!(
-            "expected one of main, latency, {}",
+            "expected one of main, topics, latency, {}",
             ROWS.map(|row| row.id).join(", ")
         ));
     }
@@ -126,11 +126,13 @@ impl Options {
         self.seconds.unwrap_or(Duration::from_millis(if self.quick { 200 } else { 5_000 }))
     }
 
-    /// The chosen rows, each with the chosen ways to use clients. Rows with a thousand queues have a shared client only.
+    /// The chosen rows, each with the chosen ways to use clients. Rows with a thousand queues have a shared client only, and
+    /// those with a topic have one node only.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (Row, Clients)> {
         ROWS.into_iter()
             .flat_map(|row| [(row, Clients::Shared), (row, Clients::Each)])
             .filter(|(row, clients)| *clients == Clients::Shared || row.queues <= row.publishers)
+            .filter(|(row, _)| self.nodes == 1 || row.subscriptions == 0)
             .filter(|(row, clients)| {
                 self.only.is_empty() || self.only.iter().any(|only| only.has(row, *clients))
             })
@@ -148,7 +150,8 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 34);
+        assert_eq!(parse("").unwrap().parts().count(), 40);
+        assert_eq!(parse("--nodes 3").unwrap().parts().count(), 34);
         assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 22);
         assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 4);
     }

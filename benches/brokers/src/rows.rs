@@ -67,6 +67,8 @@ pub(crate) struct Row {
     pub(crate) rate: usize,
     /// Further queues, each with a publisher, in which a backlog grows.
     pub(crate) unread: usize,
+    /// If there are any, the row's queue is a topic. Each of them gets every message, and has an equal share of the consumers.
+    pub(crate) subscriptions: usize,
     /// With a shared client, and with a client each.
     target: [f64; 2],
 }
@@ -91,8 +93,14 @@ impl Row {
         match name {
             "main" => MAIN_ROWS.contains(&pair_of(self.id)),
             "latency" => self.kind == Kind::Latency,
+            "topics" => self.subscriptions > 0,
             id => pair_of(self.id) == pair_of(id),
         }
+    }
+
+    /// How often each message is consumed, if it is.
+    pub(crate) fn deliveries(&self) -> usize {
+        self.subscriptions.max(1)
     }
 
     /// The least ratio to the fastest peer.
@@ -117,6 +125,7 @@ const ONE: Row = Row {
     payload: Payload::Noise(1 << 10),
     rate: 0,
     unread: 0,
+    subscriptions: 0,
     target: [1.0, 1.0],
 };
 const FLOW: Row = Row { kind: Kind::Flow, publishers: 16, consumers: 16, ..ONE };
@@ -125,9 +134,10 @@ const FLOWS: Row = Row { kind: Kind::Flow, consumers: 64, target: [1.4, 0.9], ..
 const THOUSAND: Row = Row { queues: 1_000, target: [0.56, 0.56], ..QUEUES };
 const BATCHES: Row = Row { publishers: 4, batch: 100, target: [3.3, 1.5], ..ONE };
 const DRAIN: Row = Row { kind: Kind::Drain, consumers: 16, target: [1.2, 1.2], ..BATCHES };
+const TOPIC: Row = Row { publishers: 64, target: [2.0, 2.0], ..FLOW };
 const PACED: Row = Row { kind: Kind::Latency, rate: 2_000, ..FLOWS };
 
-pub(crate) const ROWS: [Row; 18] = [
+pub(crate) const ROWS: [Row; 21] = [
     ONE,
     Row { id: "publish-16", title: "16 publishers", publishers: 16, target: [1.2, 1.0], ..ONE },
     Row { id: "publish-64", title: "64 publishers", publishers: 64, target: [2.2, 1.0], ..ONE },
@@ -160,6 +170,28 @@ pub(crate) const ROWS: [Row; 18] = [
         ..ONE
     },
     Row { id: "flow-16-large", title: "16 and 16, 64 KiB", payload: LARGE, ..FLOW },
+    Row {
+        id: "topic-3",
+        title: "a topic, 3 subscribers",
+        subscriptions: 3,
+        consumers: 12,
+        ..TOPIC
+    },
+    Row {
+        id: "topic-20",
+        title: "a topic, 20 subscribers",
+        subscriptions: 20,
+        consumers: 20,
+        ..TOPIC
+    },
+    Row {
+        id: "topic-20-large",
+        title: "a topic, 20 subscribers, 64 KiB",
+        subscriptions: 20,
+        consumers: 20,
+        payload: LARGE,
+        ..FLOW
+    },
     Row {
         id: "latency-100",
         title: "100 a second, 1 consumer",

@@ -37,6 +37,8 @@ pub(crate) struct Running {
     /// After the server, so that they are dropped after it.
     pub(crate) disks: Disks,
     queues: Vec<String>,
+    /// If there are any, the one queue is their topic.
+    subscriptions: Vec<String>,
     /// How many messages they must hold.
     stored: usize,
 }
@@ -54,13 +56,18 @@ impl Running {
         let (server, admin) = Server::start(&*found.system, &disks, false).await?;
         let about =
             About { name: found.name.clone(), version: found.system.version(&server)?, syncs };
-        Ok((Self { found, admin, server, disks, queues: Vec::new(), stored: 0 }, about))
+        let (queues, subscriptions) = Default::default();
+        Ok((Self { found, admin, server, disks, queues, subscriptions, stored: 0 }, about))
     }
 
     async fn declare(&mut self, prefix: &str, row: Row) -> Result<()> {
         self.stored = 0;
         for queue in (0..row.queues + row.unread).map(|at| format!("{prefix}_{at}")) {
+            self.subscriptions = systems::subscriptions_of(&queue, row.subscriptions);
             match row.payload {
+                _ if row.subscriptions > 0 => {
+                    self.admin.declare_topic(&queue, &self.subscriptions).await?
+                }
                 Payload::Noise(_) => self.admin.declare(&queue).await?,
                 Payload::Job => self.admin.declare_compressed(&queue).await?,
             }
@@ -74,7 +81,10 @@ impl Running {
             return Ok(());
         }
         for queue in std::mem::take(&mut self.queues) {
-            self.admin.delete(&queue).await?;
+            match &self.subscriptions[..] {
+                [] => self.admin.delete(&queue).await?,
+                subscriptions => self.admin.delete_topic(&queue, subscriptions).await?,
+            }
         }
         self.admin.free_space().await
     }
@@ -107,7 +117,12 @@ impl Running {
         loop {
             let mut count = 0;
             for queue in &self.queues {
-                count += self.admin.count(queue).await?;
+                if self.subscriptions.is_empty() {
+                    count += self.admin.count(queue).await?;
+                }
+                for subscription in &self.subscriptions {
+                    count += self.admin.backlog(queue, subscription).await?;
+                }
             }
             if count == stored as u64 {
                 return Ok(());
@@ -178,7 +193,8 @@ async fn part(
         let (begun, prefix) = (Instant::now(), format!("q{}_{round}", results.parts.len()));
         for at in (0..count).map(|place| (place + round) % count) {
             let is_pruned = options.prune && judge::is_outrun(&series[at], &series);
-            if is_pruned || series[at].turns.len() < round {
+            let lacks_topics = row.subscriptions > 0 && !running[at].found.system.has_topics();
+            if is_pruned || lacks_topics || series[at].turns.len() < round {
                 continue;
             }
             let others = (0..count).filter(|other| *other != at);

@@ -7,7 +7,7 @@ use crate::results::{Turn, Waits};
 use crate::rows::{Kind, Row, UNREAD, UNREAD_RATE};
 use crate::run::Running;
 use crate::stats::percentile;
-use crate::systems::{Client, Consumer, Publisher};
+use crate::systems::{Client, Consumer, Publisher, subscriptions_of};
 use crate::usage::Meter;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
@@ -45,10 +45,12 @@ struct Sent {
 
 struct Shared {
     ledger: Ledger,
+    /// How often each message is consumed.
+    deliveries: usize,
     /// Of the queues that nobody reads.
     unread: Ledger,
     unconfirmed: Semaphore,
-    /// For each acknowledged message, the microseconds from its publish to its consumer.
+    /// For each acknowledged delivery, the microseconds from its publish to its consumer.
     ways: Mutex<Vec<u32>>,
     /// All that was published so far is acknowledged.
     caught_up: Notify,
@@ -56,7 +58,7 @@ struct Shared {
 
 impl Shared {
     fn acked(&self) -> usize {
-        self.ways.lock().unwrap().len()
+        self.ways.lock().unwrap().len() / self.deliveries
     }
 
     fn bytes(&self) -> usize {
@@ -64,13 +66,17 @@ impl Shared {
     }
 }
 
-async fn consume(mut consumer: Box<dyn Consumer>, shared: Arc<Shared>) -> Result<Infallible> {
+async fn consume(
+    subscription: usize,
+    mut consumer: Box<dyn Consumer>,
+    shared: Arc<Shared>,
+) -> Result<Infallible> {
     let mut ways = Vec::new();
     loop {
         let payloads = consumer.take().await?;
         let now = Instant::now();
         for payload in payloads {
-            ways.push(shared.ledger.arrive(&payload, now)?);
+            ways.push(shared.ledger.arrive(subscription, &payload, now)?);
         }
         consumer.ack().await?;
         shared.ways.lock().unwrap().append(&mut ways);
@@ -117,10 +123,18 @@ impl Load {
         let (queues, unread) = queues.split_at(row.queues);
         let client = |at: usize| &clients[at % clients.len()];
         let queue = |at: usize| &queues[at % queues.len()];
-        let publishers = (0..row.publishers.max(row.queues))
-            .map(|at| client(at % row.publishers).publisher(queue(at)));
-        let consumers =
-            (0..row.consumers).map(|at| client(row.publishers + at).consumer(queue(at)));
+        let publishers = (0..row.publishers.max(row.queues)).map(|at| match row.subscriptions {
+            0 => client(at % row.publishers).publisher(queue(at)),
+            _ => client(at).topic_publisher(queue(at)),
+        });
+        let subscriptions = subscriptions_of(queue(0), row.subscriptions);
+        let consumers = (0..row.consumers).map(|at| {
+            let client = client(row.publishers + at);
+            match subscriptions.get(at % row.deliveries()) {
+                None => client.consumer(queue(at)),
+                Some(subscription) => client.subscriber(queue(at), subscription),
+            }
+        });
         let unread = (row.publishers + row.consumers..)
             .zip(unread)
             .map(|(at, queue)| client(at).publisher(queue));
@@ -128,6 +142,7 @@ impl Load {
             row,
             shared: Arc::new(Shared {
                 ledger: Ledger::new(row.payload),
+                deliveries: row.deliveries(),
                 unread: Ledger::new(UNREAD),
                 unconfirmed: Semaphore::new(UNCONFIRMED),
                 ways: Mutex::default(),
@@ -141,8 +156,9 @@ impl Load {
     }
 
     fn start_consumers(&mut self) {
-        for consumer in take(&mut self.consumers) {
-            self.consuming.spawn(consume(consumer, self.shared.clone()));
+        for (at, consumer) in take(&mut self.consumers).into_iter().enumerate() {
+            let subscription = at % self.row.deliveries();
+            self.consuming.spawn(consume(subscription, consumer, self.shared.clone()));
         }
     }
 
@@ -221,7 +237,8 @@ impl Load {
             return Ok(0);
         }
         self.start_consumers();
-        let has_backlog = self.row.kind == Kind::Publish || self.row.unread > 0;
+        let has_backlog =
+            self.row.kind == Kind::Publish || self.row.unread > 0 || self.row.subscriptions > 0;
         // Plimsoll has the newest part of a backlog only in its journal. So the turn must inherit such a part, as it leaves one.
         for _ in 0..2 * WARM_UPS {
             let before = of.upkeep();
@@ -276,6 +293,7 @@ impl Load {
         let payload = self.shared.bytes() - early_bytes;
         let device = of.disks.traffic().zip(traffic);
         let device = device.map(|(now, before)| now.cost(before, messages + unread, payload));
+        let left = all - self.shared.acked() + self.shared.unread.count();
         let mut ways = self.shared.ways.lock().unwrap();
         let rate_in_load = messages as f64 / seconds;
         let turn = Turn {
@@ -291,10 +309,13 @@ impl Load {
             sync_micros: None,
             upkeep: during.unwrap_or_else(|| of.upkeep_since(before)),
             confirm: waits(&mut sent.confirms),
-            way: ways.get_mut(early..).filter(|_| kind != Kind::Drain).and_then(waits),
+            way: ways
+                .get_mut(early * self.row.deliveries()..)
+                .filter(|_| kind != Kind::Drain)
+                .and_then(waits),
             late: waits(&mut sent.late),
             behind: sent.cut_short || rate_in_load < KEPT * self.row.rate as f64,
         };
-        Ok((turn, all - ways.len() + self.shared.unread.count()))
+        Ok((turn, left))
     }
 }

@@ -6,9 +6,9 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use lapin::options::{BasicAckOptions, QueueDeclareOptions};
+use lapin::options::{BasicAckOptions, ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable, ShortString};
-use lapin::{BasicProperties, Channel, Connection};
+use lapin::{BasicProperties, Channel, Connection, ExchangeKind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -45,6 +45,12 @@ impl Connected {
         self.admin.get_or_try_init(|| self.channel()).await
     }
 
+    async fn writer(&self, exchange: &str, key: &str) -> Result<Arc<dyn Publisher>> {
+        let channel = self.channel().await?;
+        channel.confirm_select(Default::default()).await?;
+        Ok(Arc::new(Writer { channel, exchange: exchange.into(), key: key.into() }))
+    }
+
     /// Returns how many messages are ready.
     async fn declared(&self, queue: &str, passive: bool) -> Result<u64> {
         let mut arguments = FieldTable::default();
@@ -71,9 +77,33 @@ impl Client for Connected {
     }
 
     async fn publisher(&self, queue: &str) -> Result<Arc<dyn Publisher>> {
-        let channel = self.channel().await?;
-        channel.confirm_select(Default::default()).await?;
-        Ok(Arc::new(Writer { channel, queue: queue.into() }))
+        self.writer("", queue).await
+    }
+
+    /// A fanout exchange, with a queue for each subscription.
+    async fn declare_topic(&self, topic: &str, subscriptions: &[String]) -> Result<()> {
+        let admin = self.admin().await?;
+        let durable = ExchangeDeclareOptions { durable: true, ..Default::default() };
+        admin
+            .exchange_declare(topic.into(), ExchangeKind::Fanout, durable, Default::default())
+            .await?;
+        for queue in subscriptions {
+            self.declare(queue).await?;
+            let (key, options, arguments) = Default::default();
+            admin.queue_bind(queue.as_str().into(), topic.into(), key, options, arguments).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_topic(&self, topic: &str, subscriptions: &[String]) -> Result<()> {
+        for queue in subscriptions {
+            self.delete(queue).await?;
+        }
+        Ok(self.admin().await?.exchange_delete(topic.into(), Default::default()).await?)
+    }
+
+    async fn topic_publisher(&self, topic: &str) -> Result<Arc<dyn Publisher>> {
+        self.writer(topic, "").await
     }
 
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
@@ -95,7 +125,8 @@ impl Client for Connected {
 
 struct Writer {
     channel: Channel,
-    queue: ShortString,
+    exchange: ShortString,
+    key: ShortString,
 }
 
 #[async_trait]
@@ -103,8 +134,8 @@ impl Publisher for Writer {
     async fn publish(&self, payloads: Vec<Bytes>) -> Result<()> {
         let sent = payloads.iter().map(|payload| {
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-            let queue = self.queue.clone();
-            self.channel.basic_publish("".into(), queue, Default::default(), payload, properties)
+            let (exchange, key) = (self.exchange.clone(), self.key.clone());
+            self.channel.basic_publish(exchange, key, Default::default(), payload, properties)
         });
         for confirm in try_join_all(sent).await? {
             ensure!(confirm.await?.is_ack(), "a publish was refused");

@@ -36,6 +36,10 @@ pub(crate) trait System: Send + Sync {
         None
     }
     fn version(&self, server: &Server) -> Result<String>;
+    /// Without them it sits out the rows with a topic.
+    fn has_topics(&self) -> bool {
+        true
+    }
     /// What it has done in the background since its start, if it tells.
     fn upkeep(&self, _server: &Server) -> Option<Upkeep> {
         None
@@ -61,6 +65,23 @@ pub(crate) trait Client: Send + Sync {
     async fn publisher(&self, queue: &str) -> Result<Arc<dyn Publisher>>;
     /// Nothing is delivered to it before its first [`Consumer::take`].
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>>;
+    /// With durable subscriptions, each of which gets every message.
+    async fn declare_topic(&self, topic: &str, _subscriptions: &[String]) -> Result<()> {
+        bail!("it cannot declare the topic {topic}")
+    }
+    async fn delete_topic(&self, topic: &str, _subscriptions: &[String]) -> Result<()> {
+        self.delete(topic).await
+    }
+    /// As [`count`](Self::count), for a subscription.
+    async fn backlog(&self, _topic: &str, subscription: &str) -> Result<u64> {
+        self.count(subscription).await
+    }
+    async fn topic_publisher(&self, topic: &str) -> Result<Arc<dyn Publisher>> {
+        self.publisher(topic).await
+    }
+    async fn subscriber(&self, _topic: &str, subscription: &str) -> Result<Box<dyn Consumer>> {
+        self.consumer(subscription).await
+    }
     /// Deferred work that the server does only when asked. It counts as part of the turn.
     async fn tidy(&self, _queues: &[String]) -> Result<()> {
         Ok(())
@@ -87,6 +108,10 @@ pub(crate) trait Consumer: Send {
     async fn take(&mut self) -> Result<Vec<Bytes>>;
     /// Acknowledges what was taken, and waits for the answer if the protocol has one.
     async fn ack(&mut self) -> Result<()>;
+}
+
+pub(crate) fn subscriptions_of(topic: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{topic}_{number}")).collect()
 }
 
 /// [`Consumer::take`] for deliveries that come as a stream.

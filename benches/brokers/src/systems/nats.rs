@@ -1,4 +1,4 @@
-//! NATS JetStream: a work queue in files with a durable pull consumer, and `sync_interval: always`.
+//! NATS JetStream: a stream in files with durable pull consumers, and `sync_interval: always`.
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
 use crate::leaders::{Leader, Leaders};
@@ -123,34 +123,42 @@ struct Connected {
 }
 
 impl Connected {
-    async fn create(&self, queue: &str, compression: Option<stream::Compression>) -> Result<()> {
+    async fn create(&self, name: &str, stream: stream::Config, groups: &[String]) -> Result<()> {
         let stream = stream::Config {
-            name: queue.to_owned(),
+            name: name.to_owned(),
             storage: stream::StorageType::File,
             num_replicas: self.replicas,
-            // An ack removes its message on the disk. In a plain stream it waits for no sync.
-            retention: stream::RetentionPolicy::WorkQueue,
-            compression,
-            ..Default::default()
+            ..stream
         };
-        let group = pull::Config {
-            durable_name: Some(GROUP.to_owned()),
-            max_ack_pending: -1,
-            ..Default::default()
-        };
-        self.context.create_stream(stream).await?.create_consumer(group).await?;
+        let stream = self.context.create_stream(stream).await?;
+        for group in groups {
+            let durable_name = Some(group.clone());
+            let group = pull::Config { durable_name, max_ack_pending: -1, ..Default::default() };
+            stream.create_consumer(group).await?;
+        }
         Ok(())
+    }
+
+    async fn create_queue(
+        &self,
+        queue: &str,
+        compression: Option<stream::Compression>,
+    ) -> Result<()> {
+        // An ack removes its message on the disk. In a plain stream it waits for no sync.
+        let retention = stream::RetentionPolicy::WorkQueue;
+        let stream = stream::Config { retention, compression, ..Default::default() };
+        self.create(queue, stream, &[GROUP.to_owned()]).await
     }
 }
 
 #[async_trait]
 impl Client for Connected {
     async fn declare(&self, queue: &str) -> Result<()> {
-        self.create(queue, None).await
+        self.create_queue(queue, None).await
     }
 
     async fn declare_compressed(&self, queue: &str) -> Result<()> {
-        self.create(queue, Some(stream::Compression::S2)).await
+        self.create_queue(queue, Some(stream::Compression::S2)).await
     }
 
     async fn delete(&self, queue: &str) -> Result<()> {
@@ -167,7 +175,20 @@ impl Client for Connected {
     }
 
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
-        let group = self.context.get_consumer_from_stream(GROUP, queue).await?;
+        self.subscriber(queue, GROUP).await
+    }
+
+    async fn declare_topic(&self, topic: &str, subscriptions: &[String]) -> Result<()> {
+        self.create(topic, stream::Config::default(), subscriptions).await
+    }
+
+    async fn backlog(&self, topic: &str, subscription: &str) -> Result<u64> {
+        let info = self.context.get_stream(topic).await?.consumer_info(subscription).await?;
+        Ok(info.num_pending + info.num_ack_pending as u64)
+    }
+
+    async fn subscriber(&self, topic: &str, subscription: &str) -> Result<Box<dyn Consumer>> {
+        let group = self.context.get_consumer_from_stream(subscription, topic).await?;
         Ok(Box::new(Reader { group, stream: None, taken: Vec::new() }))
     }
 }

@@ -228,6 +228,22 @@ impl Client for plimsoll_client::Client {
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
         Ok(Box::new(Reader { queue: self.queue(queue), stream: None, taken: Vec::new() }))
     }
+
+    async fn declare_topic(&self, topic: &str, subscriptions: &[String]) -> Result<()> {
+        let topic = self.topic(topic);
+        topic.declare(&Default::default()).await?;
+        for name in subscriptions {
+            topic.subscription(name, &Default::default(), &Default::default()).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_topic(&self, topic: &str, subscriptions: &[String]) -> Result<()> {
+        for name in subscriptions {
+            self.delete(name).await?;
+        }
+        self.delete(topic).await
+    }
 }
 
 #[async_trait]

@@ -94,6 +94,10 @@ impl System for Postgres {
             .spawn(command.args(["-Ddata", &format!("--port={}", server.ports[0])]).args(SETTINGS))
     }
 
+    fn has_topics(&self) -> bool {
+        false
+    }
+
     fn version(&self, _: &Server) -> Result<String> {
         version_of(&self.initdb)
     }

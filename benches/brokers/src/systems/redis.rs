@@ -1,4 +1,4 @@
-//! Valkey and Redis: a stream with a consumer group, and `appendfsync always`.
+//! Valkey and Redis: a stream with consumer groups, and `appendfsync always`.
 
 use super::{Client, Consumer, Publisher, System, version_of};
 use crate::rows::PREFETCH;
@@ -67,7 +67,14 @@ struct Connected {
 #[async_trait]
 impl Client for Connected {
     async fn declare(&self, queue: &str) -> Result<()> {
-        Ok(self.connection.clone().xgroup_create_mkstream(queue, GROUP, "0").await?)
+        self.declare_topic(queue, &[GROUP.to_owned()]).await
+    }
+
+    async fn declare_topic(&self, topic: &str, groups: &[String]) -> Result<()> {
+        for group in groups {
+            let () = self.connection.clone().xgroup_create_mkstream(topic, group, "0").await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, queue: &str) -> Result<()> {
@@ -88,12 +95,17 @@ impl Client for Connected {
         }
     }
 
-    /// An acknowledged entry stays in its stream, so this counts what is pending or was never read.
     async fn count(&self, queue: &str) -> Result<u64> {
+        self.backlog(queue, GROUP).await
+    }
+
+    /// An acknowledged entry stays in its stream, so this counts what is pending or was never read.
+    async fn backlog(&self, queue: &str, group: &str) -> Result<u64> {
         let mut connection = self.connection.clone();
-        let pending: StreamPendingReply = connection.xpending(queue, GROUP).await?;
+        let pending: StreamPendingReply = connection.xpending(queue, group).await?;
         let info: StreamInfoGroupsReply = connection.xinfo_groups(queue).await?;
-        let Some(unread) = info.groups.first().and_then(|group| group.lag) else {
+        let info = info.groups.iter().find(|info| info.name == group);
+        let Some(unread) = info.and_then(|info| info.lag) else {
             bail!("the group has no lag; that needs Redis 7");
         };
         Ok((pending.count() + unread) as u64)
@@ -104,12 +116,17 @@ impl Client for Connected {
     }
 
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
+        self.subscriber(queue, GROUP).await
+    }
+
+    async fn subscriber(&self, queue: &str, group: &str) -> Result<Box<dyn Consumer>> {
         let acks = self.connection.clone();
         // A read that blocks would hold up everybody else on its connection.
         let reads = if self.shared { open(self.port).await? } else { acks.clone() };
         let options =
-            StreamReadOptions::default().group(GROUP, fastrand::u64(..)).count(PREFETCH).block(0);
-        Ok(Box::new(Reader { reads, acks, options, queue: queue.to_owned(), taken: Vec::new() }))
+            StreamReadOptions::default().group(group, fastrand::u64(..)).count(PREFETCH).block(0);
+        let (queue, group) = (queue.to_owned(), group.to_owned());
+        Ok(Box::new(Reader { reads, acks, options, queue, group, taken: Vec::new() }))
     }
 }
 
@@ -138,6 +155,7 @@ struct Reader {
     acks: MultiplexedConnection,
     options: StreamReadOptions,
     queue: String,
+    group: String,
     taken: Vec<String>,
 }
 
@@ -158,7 +176,7 @@ impl Consumer for Reader {
     }
 
     async fn ack(&mut self) -> Result<()> {
-        let acked: usize = self.acks.xack(&self.queue, GROUP, &self.taken).await?;
+        let acked: usize = self.acks.xack(&self.queue, &self.group, &self.taken).await?;
         ensure!(acked == self.taken.len(), "an acknowledged entry was not pending");
         self.taken.clear();
         Ok(())
