@@ -29,6 +29,8 @@ pub(crate) struct Needs {
     pub(crate) later: u64,
     /// What a snapshot with all details takes beyond that.
     pub(crate) details: u64,
+    /// The pages of dead messages, if workers reject its backlog.
+    pub(crate) pages: u64,
     /// The snapshot that is under way.
     pub(crate) writing: u64,
     /// The files of its event log that will return to the reserve.
@@ -174,7 +176,8 @@ impl Balance {
         let (details, writing) = (self.cost(needs.details), self.cost(needs.writing));
         let next = self.cost(needs.later).max(writing) + files / 2;
         Claim {
-            total: cycle + details,
+            // Pages are copies, so their room is left unclaimed.
+            total: cycle + details + self.cost(needs.pages),
             unspent: cycle.saturating_sub(needs.taken).max(next)
                 + if self.is_disk_full() { 0 } else { details },
             least: self.cost(needs.now + needs.now / 8) + files / 2,

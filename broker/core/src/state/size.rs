@@ -27,6 +27,10 @@ pub(super) const RETRIES_RESERVED: u64 = 100_000;
 const BUCKETS_RESERVED: u64 = 100_000;
 /// And for so many dead messages of a queue without `max_dead`. Pages have the others.
 const DEAD_RESERVED: u64 = 10_000;
+/// And for the pages of so many more.
+const PAGED_RESERVED: u64 = 1_000_000;
+/// A message's row in a page, with its share of the page's summary in snapshots.
+const PAGE_ROW: u64 = 14;
 
 /// The most messages that are dead or in flight.
 fn larger_entries(settings: &QueueSettings) -> u64 {
@@ -56,6 +60,18 @@ impl Queue {
         (own + declared.max().unwrap_or(0)) as u64
     }
 
+    /// The messages that wait for their first delivery. A topic delivers nothing.
+    fn undelivered(&self) -> u64 {
+        let bands = self.bands.values().filter(|_| self.settings.topic.is_none());
+        bands.map(super::BandState::fresh).fold(0, u64::saturating_add)
+    }
+
+    /// Of the pages if its whole backlog died. The first messages pay with their room for retries.
+    fn page_bytes(&self) -> u64 {
+        let paged = if self.settings.max_dead == 0 { self.undelivered() } else { 0 };
+        PAGE_ROW * paged.saturating_sub(RETRIES_RESERVED).min(PAGED_RESERVED)
+    }
+
     /// Now, and what its backlog can add if a bucket takes so much.
     fn snapshot_size(&self, bucket: u64) -> (u64, u64) {
         let (index, entries) = (&self.index, self.tracked.len() as u64);
@@ -67,10 +83,7 @@ impl Queue {
             + self.groups.as_ref().map_or(0, |of| of.snapshot_bytes())
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
-        let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);
-        // A topic delivers nothing.
-        let fresh = if self.settings.topic.is_some() { 0 } else { fresh };
-        let larger = larger_entries(&self.settings);
+        let (fresh, larger) = (self.undelivered(), larger_entries(&self.settings));
         let coming = fresh.min(larger.saturating_add(RETRIES_RESERVED));
         // Each message may have a key of its own, whose bucket outlives it.
         (
@@ -107,6 +120,11 @@ impl Shard {
             queue.bytes().saturating_add(RECORD.saturating_mul(count))
         });
         records.fold(self.snapshot_size().0, u64::saturating_add)
+    }
+
+    /// Bytes of the pages of dead messages that its backlog can add.
+    pub(crate) fn page_bytes(&self) -> u64 {
+        self.queues.values().map(|queue| queue.page_bytes()).sum()
     }
 
     /// Bytes of its smallest snapshot now, and what its backlog can add to that.

@@ -70,6 +70,7 @@ impl<D: Sink> Shard<D> {
         funds.count_at = now + COUNT_PAUSE * u32::try_from(self.queues.len()).unwrap_or(u32::MAX);
         funds.needs.now = counted + funds.uncounted;
         funds.needs.later = if counted > 0 { funds.needs.now + more } else { 0 };
+        funds.needs.pages = self.state.page_bytes();
         // The details of a message go with it, and take less than this many times its entry.
         funds.needs.details = funds.needs.details.min(40 * funds.needs.now);
     }
