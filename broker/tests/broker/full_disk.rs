@@ -52,6 +52,11 @@ fn queues_with_one_dead_message_leave_the_disk_to_others() {
 }
 
 #[test]
+fn a_long_dead_message_leaves_a_small_disk_to_others() {
+    space::long_stuck_message(Scale::SMALL).unwrap();
+}
+
+#[test]
 #[ignore = "second tier"]
 fn hundreds_of_queues_with_one_dead_message_leave_the_disk_to_others() {
     space::stuck_messages(Scale { disk: 256 << 20, ..Scale::SMALL }, 300).unwrap();

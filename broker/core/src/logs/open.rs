@@ -33,7 +33,9 @@ pub(super) fn open(
 ) -> Result<Log, NotWhole> {
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
-    (options.small, options.create, options.known_end) = (small, create, known_end);
+    (options.create, options.known_end) = (create, known_end);
+    // A side log must take any message, and on a small disk only the largest files do.
+    options.small = small && !name.as_str().starts_with(super::SIDE);
     // The reserve compares the sizes of the small logs with those of snapshots and copies, which are plain.
     options.compress = !small;
     let mut repairs = Repairs::default();

@@ -3,7 +3,7 @@
 use super::run::{LINES, Run};
 use super::{Scale, check_with};
 use serde_json::json;
-use testkit::until_long;
+use testkit::{until, until_long};
 
 const PAYLOAD: usize = 30_000;
 
@@ -46,6 +46,23 @@ pub fn stuck_messages(scale: Scale, count: usize) -> Result<(), String> {
             run.must(&format!("POST /queue/worked-{nth}/redrive"), json!({ "all": true }));
             assert_eq!(run.receive(&format!("worked-{nth}"), 1)[0]["payload"], "x".repeat(PAYLOAD));
         }
+    })
+}
+
+/// A dead message is too long for the small files of this disk, and too short to be stored in parts.
+pub fn long_stuck_message(scale: Scale) -> Result<(), String> {
+    check_with(0, scale, |run| {
+        let payload = "x".repeat(200_000);
+        run.declare("jobs", json!({}));
+        for verb in std::iter::once("reject").chain(["ack"; 40]) {
+            run.send("POST /queue/jobs/messages", "", &payload).has(201);
+            let got = run.receive("jobs", 1);
+            run.settle("jobs", verb, &got, json!({}));
+        }
+        until("its file to be freed", || run.logs("broker/queue/")[0].head().0 > 0);
+        run.crash();
+        run.must("POST /queue/jobs/redrive", json!({ "all": true }));
+        assert!(run.receive("jobs", 1)[0]["payload"] == payload);
     })
 }
 
