@@ -47,6 +47,10 @@ done
 sample "$LABS/brokersim" runs --runs 2 --seed "$SEED"
 sample "$LABS/brokersim" runs --single --runs 6 --seed "$SEED"
 sample "$LABS/brokersim" run 12 --single --small --scene restarts --features topics
+sample "$LABS/brokersim" run 3 --single --small --scene flipped-bits --features topics
+for seed in 12 936; do
+    sample "$LABS/brokersim" run "$seed" --single --features topics
+done
 sample "$LABS/brokersim" mutants failover_forgets_windows read_skips_ahead
 
 # Kills by the clock would be more on a slow machine. So this has only the one at its end, and B11 has three.

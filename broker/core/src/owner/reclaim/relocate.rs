@@ -14,13 +14,13 @@ use crate::owner::shard::{Mode, Shard, append_copy, wrap_relocated};
 use crate::reserve::{Account, Class};
 use crate::state::{Kept, Queue};
 use plimsoll::{Level, NewRecord, Offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How often there is a look.
 pub(super) const EVERY: Duration = Duration::from_millis(500);
-/// The same after a message could not be read or copied.
+/// The same after a message could not be read or copied, or while it keeps no whole file.
 pub(super) const AGAIN: Duration = Duration::from_secs(30);
 /// The most bytes that are copied in one turn, and the most of one append.
 const TURN_BYTES: u64 = 8 << 20;
@@ -41,8 +41,13 @@ pub(super) struct Relocation {
     /// Logs whose first file is kept by messages below the cursor, with the first of these and since when it is: what is in
     /// flight only for a moment is not copied.
     stuck: BTreeMap<(QueueId, Band), Option<(Offset, Duration)>>,
+    /// Those whose messages keep no whole file yet. An idle log gets more files when the journal's records are written to it.
+    later: BTreeSet<(QueueId, Band)>,
+    later_at: Duration,
     /// The next turn goes on behind this log, so that each has its turn.
     last: Option<(QueueId, Band)>,
+    /// The log whose pages the last turn has opened.
+    opened: Option<(QueueId, Band)>,
     pub(super) busy: bool,
     at: Duration,
     /// Before this all may be freed, once so many journal entries are durable.
@@ -197,16 +202,22 @@ impl Reclaimer {
         if self.tidy_side_log(shard, times) {
             return;
         }
+        if now >= self.side.later_at {
+            self.side.later_at = now + AGAIN;
+            for (queue, band) in std::mem::take(&mut self.side.later) {
+                self.side.note_stuck(queue, band);
+            }
+        }
         let is_peer_short = shard.shared.account.is_peer_short();
         let mut logs = Vec::from_iter(self.side.stuck.keys().copied());
         let looked_at = logs.partition_point(|log| Some(*log) <= self.side.last);
         logs.rotate_left(looked_at);
-        let mut counted = 0;
+        let (mut counted, opened) = (0, self.side.opened.take());
         for (queue, band) in logs {
             if counted == bounds::relocated_logs() {
                 break;
             }
-            self.side.last = Some((queue, band));
+            let before = self.side.last.replace((queue, band));
             let seen = self.side.stuck.remove(&(queue, band)).flatten();
             let (Some(state), Some(log)) = (
                 shard.state.queue(queue),
@@ -221,6 +232,7 @@ impl Reclaimer {
             let files = if is_peer_short { as_sealed(log) } else { files(log) };
             let (end, holders) = copied_to(shard, queue, state, band);
             if files.get(1).is_none_or(|(next, _)| *next > end) {
+                self.side.later.insert((queue, band));
                 continue;
             }
             let since = seen.filter(|(at, _)| *at == first).map_or(now, |(_, since)| since);
@@ -235,6 +247,11 @@ impl Reclaimer {
             let pages = pages_in_the_way(records().take(count).map(|one| (queue, one)));
             if !pages.is_empty() {
                 pages.into_iter().for_each(|page| shard.want_page(page, PAGE_KEPT));
+                // It has the next turn too. After those of many other logs, its pages would be closed again.
+                if opened != Some((queue, band)) {
+                    (self.side.last, self.side.opened) = (before, Some((queue, band)));
+                    break;
+                }
             } else if count > 0 {
                 let (items, log) = (turn(records(), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
