@@ -78,6 +78,8 @@ fn lists_and_checks_tell_what_a_topic_keeps_and_what_each_subscription_has_left(
     broker.run("topic declare orders retention=5").exits(2).says(&["mean `retention_ms`"]);
     broker.run("topic subscribe orders more start=soon").exits(2).says(&["start: expected"]);
     broker.run("topic subscribe odrers more").exits(2).says(&["\"odrers\" does not exist"]);
+    broker.run("topic subscribe other billing").says(&["use another name"]);
+    broker.run("topic subscribe orders billing lease_ms=1000").says(&["use --change"]);
     broker.run(r#"queue declare late subscription={"topic":"orders","start":5}"#).exits(0);
     broker.run("topic declare orders --change when_disk_low=shrink").exits(0);
     broker.run("topic subscribe orders chart --change max_attempts=1").exits(0);

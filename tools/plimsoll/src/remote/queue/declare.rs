@@ -118,8 +118,19 @@ async fn refused(queue: &Queue, error: Error, named: &Map<String, Value>) -> Fai
         }
         return unknown(name, &known);
     }
-    let exists = error.code() == Some("QUEUE_EXISTS");
-    Failure::from(error).and(if exists { "; use --change to change the settings" } else { "" })
+    if error.code() != Some("QUEUE_EXISTS") {
+        return error.into();
+    }
+    let is_other_kind = queue.show().await.is_ok_and(|view| {
+        let topic = view.summary.subscription.map(|own| own.topic);
+        named.contains_key("topic") && view.summary.topic.is_none()
+            || named.get("subscription").is_some_and(|asked| asked["topic"] != json!(topic))
+    });
+    Failure::from(error).and(if is_other_kind {
+        "; that cannot be changed, so use another name"
+    } else {
+        "; use --change to change the settings"
+    })
 }
 
 fn unknown(name: &str, known: &Value) -> Failure {
