@@ -4,6 +4,7 @@
 #[cfg(all(target_env = "gnu", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod calls;
 mod epoll;
+mod fairness;
 mod reboot;
 mod tcp;
 mod threads;
@@ -84,6 +85,11 @@ pub(crate) struct Os {
 
 /// Simulates the calling thread and all that it starts. Each new thread calls `prepare` first.
 pub(crate) fn start(seed: u64, prepare: fn()) {
+    fairness::stop_timers();
+    start_os(seed, prepare);
+}
+
+fn start_os(seed: u64, prepare: fn()) {
     let mut chance = Rng::with_seed(seed);
     let mut os = Os {
         machines: Default::default(),

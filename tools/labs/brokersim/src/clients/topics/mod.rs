@@ -36,6 +36,8 @@ pub(crate) struct Topic {
     /// A message of which no node has a good copy.
     pub(crate) lost: Cell<Option<u64>>,
     is_ending: Cell<bool>,
+    /// Then a time may lead to a message before those that the clients have read.
+    sets_clocks: Cell<bool>,
 }
 
 impl Topic {
@@ -112,13 +114,17 @@ impl Topic {
         let pair = chance.choice(messages.windows(2)).ok_or("the topic has too few messages")?;
         let [before, at] = [0, 1].map(|nth| pair[nth]["published_ms"].as_i64().unwrap());
         let (id, time) = (id_in(&pair[1]["id"]), jiff::Timestamp::from_millisecond(at).unwrap());
-        Ok((if before < at && chance.bool() { time.to_string() } else { id.to_string() }, id))
+        let by_time = before < at && chance.bool() && !self.sets_clocks.get();
+        Ok((if by_time { time.to_string() } else { id.to_string() }, id))
     }
 
     /// No subscription needs its messages any more, so its files must go. Without `purges` that is left to its retention.
     pub(crate) async fn empties(&self, cluster: &Cluster, purges: bool) {
         // The last file may stay.
         let most = cluster.nodes[0].settings.segment_size * 3 / 2;
+        // Retention cannot end at a damaged message, whose size is not known.
+        let last_but_one = self.known.borrow().keys().nth_back(1).copied();
+        let kept = 1 + u64::from(self.lost.get().is_some_and(|id| Some(id) == last_but_one));
         until("a topic gives its space back", 90, async || {
             let mut client = client(BALANCER);
             if purges {
@@ -126,7 +132,7 @@ impl Topic {
             }
             let view = done(client.show(&self.name).await)?;
             let (count, bytes) = (&view["topic"]["messages"], &view["bytes_on_disk"]);
-            let is_empty = count.as_u64().unwrap() <= 1 && bytes.as_u64().unwrap() <= most;
+            let is_empty = count.as_u64().unwrap() <= kept && bytes.as_u64().unwrap() <= most;
             is_empty.then_some(()).ok_or(format!("{} has {count} in {bytes} bytes", self.name))
         })
         .await;
@@ -146,6 +152,7 @@ pub(super) async fn start(
         [("retention_ms", 1_000), ("retention_ms", 5_000), ("retention_bytes", 30_000)]
             [chance.usize(..3)];
     let topic = Topic::declare("news", json!({ limit: value })).await;
+    topic.sets_clocks.set(plan.sets_clocks());
     let ordered = json!({ "ordering_key": [{ "header": "key" }] });
     let all = [
         Subscription::declare(&topic, "plain", json!({})).await,

@@ -65,7 +65,7 @@ impl Subscription {
         Rc::new(Self { name, topic: topic.clone(), skips, is_ordered, book: RefCell::default() })
     }
 
-    /// Starts at a position with its first id, or else at `latest`. That goes by the wall clocks if a declaration takes long.
+    /// Starts at a position with its first id, or else at `latest`. That goes by the wall clocks if the shard is loaded meanwhile.
     pub(crate) async fn join(
         topic: &Rc<Topic>,
         name: &str,
