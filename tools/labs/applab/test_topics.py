@@ -13,7 +13,7 @@ from plimsoll_client import Client, PlimsollError
 from testkit import until
 
 SERVICES = {"billing": "python", "mail": "node", "audit": "node", "search": "python"}
-OTHER_JOBS = 20
+OTHER_JOBS = 50
 
 
 class Forgotten(Case):
@@ -59,7 +59,7 @@ class Forgotten(Case):
         self.assertEqual(pressure.returncode, 0, f"the disk is at level hard:\n{pressure.stdout}")
 
     def run_other_queues(self) -> None:
-        [other] = self.deploy(["python"], queues=2, name="other")
+        [other] = self.deploy(["python"], name="other")
         other.start("web", PAUSE="0", COUNT=str(OTHER_JOBS))
         other.programs["web"].release()
         self.wait("other queues have taken jobs", lambda: [f"{left} left"] if (left := OTHER_JOBS - len(other.accepted())) else [])

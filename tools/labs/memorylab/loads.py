@@ -310,6 +310,30 @@ class Bindings(Created):
         self.client.ask("POST", "amqp/routing/remove", exchanges={"all": {"durable": True}})
 
 
+class Subscriptions(Created):
+    """Each subscription has a message in flight, and reads ahead in a backlog that would not fit into the memory once for each."""
+
+    def create(self, number: int) -> bool:
+        subscription = {"subscription": {"topic": "topic"}, "max_attempts": 0}
+        return self.client.has_room_for("PUT", "queue/topic", topic={}) and self.client.has_room_for(
+            "PUT", f"queue/subscription-{number}", **subscription
+        )
+
+    def fill(self) -> None:
+        super().fill()
+        for _ in range(10 if self.count else 0):
+            results = self.client.publish("topic", [{"payload": "x" * 32_000}] * 10)
+            self.unfinished.update(result["id"] for result in results if result["status"] < 300)
+        for number in range(self.count):
+            self.client.ask("POST", f"queue/subscription-{number}/receive", lease_ms=5_000)
+
+    def drain(self) -> None:
+        published = self.unfinished
+        for number in range(self.count):
+            self.queue, self.unfinished = f"subscription-{number}", set(published)
+            super().drain()
+
+
 class Tokens(Created):
     def create(self, number: int) -> bool:
         return self.client.has_room_for("POST", "tokens", rights=["publish"], tenant=f"tenant-{number}", name=f"token-{number}")
@@ -357,5 +381,5 @@ def when_there_is_room(attempt: Callable[[], bool]) -> None:
 
 ALL = (
     Retries, Leases, Dead, Expired, Reminders, UniqueKeys, Groups, IdempotencyKeys, WebhookIds, Results, Buckets, Queues, Schedules,
-    HeldKeys, Bindings, Tokens, Bodies,
+    HeldKeys, Bindings, Subscriptions, Tokens, Bodies,
 )  # fmt: skip

@@ -7,6 +7,7 @@ use super::storm::hold_full;
 use crate::clients::topics::{Subscription, Tail, Topic};
 use crate::clients::{declare, fill};
 use crate::cluster::{Cluster, client};
+use crate::node::Node;
 use crate::os::BALANCER;
 use crate::wait::{self, until};
 use fastrand::Rng;
@@ -40,6 +41,18 @@ async fn is_refused(topic: &Topic, cause: &str) {
     .await;
 }
 
+/// A node's spare files count as free, so not each of them reaches level soft.
+async fn is_soft_at_worst(nodes: &[&Node]) -> Result<(), String> {
+    let mut soft = Err("no node is at level soft".to_owned());
+    for node in nodes {
+        if node.is_at("ok").await.is_err() {
+            node.is_at("soft").await?;
+            soft = Ok(());
+        }
+    }
+    soft
+}
+
 /// Nobody reads a subscription until its topic is refused, while another queue goes on. Then it is deleted or drained, or with
 /// `at_zero` drained on disks that have 0 bytes, after a crash of all nodes.
 pub(super) async fn forgotten(cluster: &Cluster, at_zero: bool, chance: &mut Rng) {
@@ -54,9 +67,10 @@ pub(super) async fn forgotten(cluster: &Cluster, at_zero: bool, chance: &mut Rng
     }
     // A journal and a reserve make their first files meanwhile.
     wait::millis(2_000).await;
-    hold_full(&nodes[..chance.usize(1..=nodes.len())], free, async {
+    let short = &nodes[..chance.usize(1..=nodes.len())];
+    hold_full(short, free, async {
         is_refused(&topic, "subscription").await;
-        until("the disk stays at level soft", 30, async || nodes[0].is_at("soft").await).await;
+        until("the disks stay above level hard", 30, async || is_soft_at_worst(short).await).await;
         fill(&other, 5).await;
         if !purges {
             topic.keep_nothing().await;
