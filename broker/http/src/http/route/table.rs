@@ -352,8 +352,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     .body(&[json(schema!(HoldKeys))])
     .errors(&[Code::Fault(FaultKind::Limited), Code::Fault(FaultKind::Unknown)]),
     topics::LOG,
-topics::REPLAY,
-search::SEARCH,
+    topics::REPLAY,
+    search::SEARCH,
     search::RUN,
     search::TRACE,
     search::DEAD_GROUPS,
