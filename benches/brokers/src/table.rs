@@ -357,6 +357,6 @@ mod tests {
             to_fastest(&part).remove(0).remove(3)
         });
         assert_eq!(verdicts[..4], ["1.5: MISSED"; 4]);
-        assert_eq!(verdicts[4..], ["-"; 14]);
+        assert_eq!(verdicts[4..], ["-"; 17]);
     }
 }
