@@ -69,13 +69,18 @@ export CARGO_PROFILE_DEV_DEBUG=false
     install_once "$LAPIN" "$(cat "$BENCH/Cargo.lock" "$ROOT/amqp/tests/lapin.toml" | cksum)" install_lapin ||
     fail "lapin's tests need cargo's registry"
 
-# The tests mostly wait, so their files run side by side.
-declare -A running=()
-for file in test_*.py; do
-    [[ -n ${PLIMSOLL_FULL:-} || $file != test_cluster* ]] || continue
-    timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" >"$SCRATCH/$file.log" 2>&1 &
-    running[$file]=$!
-done
+# The tests often wait, so their files run side by side. All at once, they would starve those that have a real clock.
+test_files() {
+    local file running=0
+    for file in test_*.py; do
+        [[ -n ${PLIMSOLL_FULL:-} || $file != test_cluster* ]] || continue
+        ((running++ < 2 * $(nproc))) || wait -n
+        { timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" || touch "$SCRATCH/$file.failed"; } >"$SCRATCH/$file.log" 2>&1 &
+    done
+    wait
+}
+test_files &
+readonly FILES=$!
 
 code=0
 serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
@@ -89,8 +94,12 @@ RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=$PORT timeout 600 "$VENV/bin/python" -
     -k 'not test_failed and not Failover' || code=1
 stop TERM
 
-for file in "${!running[@]}"; do
-    wait "${running[$file]}" || code=1
-    sed "s/^/$file: /" "$SCRATCH/$file.log"
+wait "$FILES"
+cd "$SCRATCH"
+grep -H '^Ran ' test_*.log || true
+# These come last, because the end of the output may be all that somebody sees.
+for failed in $(compgen -G '*.failed'); do
+    code=1
+    sed "s/^/${failed%.failed}: /" "${failed%.failed}.log"
 done
 ((code == 0)) || fail "see the tests above"
