@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::io::BufReader;
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::sync::{Condvar, Mutex};
 use testkit::Network;
 use testkit::http::Reply;
 use testkit::until_long as until;
@@ -43,6 +44,32 @@ pub(crate) fn ask(url: &str, line: &str, body: &str) -> Reply {
     })
 }
 
+/// How many tests have a turn, and what wakes those that wait for one.
+static TURNS: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
+
+/// The right to run clusters. Too many at once stall their nodes for seconds, which costs them leads and leases.
+struct Turn;
+
+impl Turn {
+    fn wait() -> Self {
+        let processors = std::thread::available_parallelism().unwrap().get();
+        *TURNS.1.wait_while(TURNS.0.lock().unwrap(), |taken| *taken > processors).unwrap() += 1;
+        Self
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *TURNS.0.lock().unwrap() -= 1;
+        TURNS.1.notify_one();
+    }
+}
+
+thread_local! {
+    /// A test keeps it to its end, so that its second cluster does not wait for its first.
+    static TURN: Turn = Turn::wait();
+}
+
 /// Nodes by their numbers, from 1 on.
 pub(crate) struct Nodes {
     dir: Dir,
@@ -56,6 +83,7 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn none() -> Self {
+        TURN.with(|_| ());
         let dir = Dir::new();
         dir.file("secret", SECRET);
         Self { dir, running: Vec::new(), network: Network::claim(), settings: "", token: None }
