@@ -17,6 +17,7 @@ fn workers_go_on_with_all_features() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn workers_go_on_with_the_journal() {
     play(1..2, Scale { messages: 1_500, ..Scale::SMALL });
 }

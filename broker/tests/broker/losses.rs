@@ -97,6 +97,7 @@ async fn a_repair_of_the_newest_message_takes_no_other_along() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn after_a_repair_only_messages_are_counted_and_no_id_comes_again() {
     let kinds: [fn(&mut NewMessage); 3] = [
         |_| {},
@@ -146,6 +147,7 @@ async fn leave_some_behind(broker: &Broker, queue: &QueueName) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_repair_of_any_event_loses_no_message() {
     let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
     let broker = start(dir.path(), Journal::Never).await;

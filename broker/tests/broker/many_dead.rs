@@ -113,6 +113,7 @@ async fn none_is_deleted_and_each_can_be_listed_found_saved_and_run_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_later_max_dead_deletes_the_oldest_and_a_later_dead_letter_queue_gets_the_rest() {
     let mut scene = with_dead(json!({}), numbered()).await;
     change(&scene, |settings| settings.max_dead = DEAD - 320).await;

@@ -120,6 +120,7 @@ async fn q1_a_crash_neither_hides_missing_files_nor_makes_whole_ones_missing() {
 
 /// What says that there was a broker is noted after there is one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn q1_no_end_of_a_first_start_leaves_a_directory_that_is_refused() {
     let new = disk(12);
     let begun = new.ops();

@@ -222,6 +222,7 @@ fn a_restore_that_cannot_be_whole_changes_nothing() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_backup_under_load_loses_no_chain_of_jobs_and_doubles_no_dead_letter() {
     const CHAINS: usize = 4;
     let (dir, nodes) = (Dir::new(), Nodes::three());

@@ -33,6 +33,7 @@ fn lines(reply: &Reply) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn the_demo_goes_on_without_a_node_and_again_after_its_end() {
     let dir = Dir::new();
     let start = || {

@@ -51,6 +51,7 @@ async fn unmoved_messages_move_once_and_keep_their_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn q1_a_move_goes_on_after_a_crash_at_any_call() {
     let (base, all) = Machine::with_unmoved(40, 4_000).await;
     for call in sweep((0..).step_by(3)) {
@@ -71,6 +72,7 @@ async fn q1_a_move_goes_on_after_a_crash_at_any_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn q3_an_upgrade_on_a_full_disk_drains() {
     // Three times the reserve, in messages whose events take as much.
     let (machine, all) = Machine::with_unmoved(6_000, 100).await;

@@ -29,6 +29,7 @@ fn until_it_writes(child: &Child) {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_stream_outlives_the_leader_whose_successor_finishes_its_messages() {
     let (dir, mut nodes) = (Dir::new(), Nodes::three());
     let file = dir.path("file");
@@ -52,6 +53,7 @@ fn a_stream_outlives_the_leader_whose_successor_finishes_its_messages() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "second tier"]
 fn an_interrupted_backup_leaves_nothing_and_one_whose_node_dies_begins_again() {
     let (dir, mut nodes) = (Dir::new(), Nodes::three());
     let file = dir.file("file", b"old");

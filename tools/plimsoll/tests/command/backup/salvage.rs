@@ -16,6 +16,7 @@ fn flip(path: &Path, text: &[u8]) -> usize {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn each_record_comes_from_any_copy_and_what_none_has_is_reported() {
     // It finds the records by their texts.
     let (dir, mut nodes) = (Dir::new(), Nodes::three_with(" --set broker.compress=false"));

@@ -85,6 +85,7 @@ fn the_retention_frees_the_key_of_a_forgotten_message() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_replacement_in_a_full_queue_costs_no_other_message_before_or_after_a_takeover() {
     let mut nodes = Nodes::three();
     let queues =

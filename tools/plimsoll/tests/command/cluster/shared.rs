@@ -79,6 +79,7 @@ fn a_live_change_holds_on_all_nodes_and_other_settings_need_attention() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn live_changes_of_as_many_tenants_as_allowed_hold_through_restarts_and_end_together() {
     let (mut nodes, tier, name) =
         (Nodes::three(), "t".repeat(64), |nth: usize| format!("{nth:064}"));

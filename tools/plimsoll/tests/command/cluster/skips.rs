@@ -13,6 +13,7 @@ fn has_skipped(dir: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn finished_messages_reach_no_queue_log_and_their_keys_outlast_a_takeover() {
     let mut nodes = Nodes::three();
     nodes.ask(1, "PUT /queue/jobs", "").has(201);

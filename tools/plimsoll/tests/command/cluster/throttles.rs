@@ -129,6 +129,7 @@ fn a_hold_closes_a_shared_bucket_in_all_shards_until_an_operator_ends_it() {
 
 /// A message with a lease once woke an earlier one without, which then waited again, for ever.
 #[test]
+#[ignore = "second tier"]
 fn many_keys_below_one_shared_total_are_all_delivered() {
     let nodes = Nodes::three();
     let total = json!({ "name": "total", "limits": [{ "count": 7, "per_ms": 50 }] });

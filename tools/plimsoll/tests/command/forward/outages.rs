@@ -301,6 +301,7 @@ fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash
 }
 
 #[test]
+#[ignore = "second tier"]
 fn an_outage_that_returns_after_one_success_kills_nothing() {
     for max_in_flight in [1, 1_000] {
         let (dir, calls) = (Dir::new(), std::sync::atomic::AtomicU32::new(0));
