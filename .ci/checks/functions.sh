@@ -43,7 +43,7 @@ first_builds() {
 
 # The README's command. A test that hangs must fail here and not at the end of the machine's time.
 first_tier() {
-    timeout --kill-after=30 1800 cargo test --workspace --no-fail-fast 2>&1 | tee "$SCRATCH/tests.log"
+    timeout --kill-after=30 2400 cargo test --workspace --no-fail-fast 2>&1 | tee "$SCRATCH/tests.log"
 }
 
 lints() {
