@@ -1,6 +1,6 @@
 //! Replays.
 
-use super::{SECOND, Topic, topic};
+use super::{SECOND, Topic, ids, topic};
 use broker_tests::common;
 use broker_tests::scene::{Scene, of, receipts, texts};
 use plimsoll_broker_core::api::{Fault, Position, Seq, Settled, Verb};
@@ -80,4 +80,27 @@ async fn a_replay_splits_the_pages_of_dead_messages() {
     assert_eq!((counts.dead, counts.ready), (200, 10_400));
     let dead = orders.broker.dead(&billing.queue, None, 1_000).await.unwrap().dead;
     assert!(dead.iter().map(|dead| dead.seq.0).eq(1..=200));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_is_found_behind_deleted_messages_with_later_times() {
+    const NOON_MS: u64 = 1_700_049_600_000;
+    let orders = topic(json!({})).await;
+    let publish_at = async |unix_ms, text| {
+        orders.clock.0.set_wall(unix_ms);
+        orders.publish(text).await;
+    };
+    publish_at(NOON_MS + 600_000, "ahead").await;
+    publish_at(NOON_MS - 2_000, "deleted").await;
+    assert_eq!(orders.broker.purge(&orders.queue, false).await.unwrap().purged, 2);
+    publish_at(NOON_MS - 1_000, "early").await;
+    publish_at(NOON_MS, "noon").await;
+    publish_at(NOON_MS - 500, "after").await;
+
+    let start = json!({ "subscription": { "start": "2023-11-15T12:00:00Z" } });
+    let billing = orders.subscribe("billing", start).await;
+    assert_eq!(billing.drain().await, "noon after");
+    assert_eq!(replay(&billing, Position::Time(NOON_MS)).await, 2);
+    assert_eq!(ids(&orders.log(Position::Time(NOON_MS)).await.unwrap()), [4, 5]);
+    assert_eq!(orders.log(Position::Time(NOON_MS + 1)).await.unwrap().next, Seq(6));
 }

@@ -6,7 +6,7 @@ use crate::message;
 use crate::state::position::Boundary;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 type Found = Result<Option<Boundary>, ReadError>;
 
@@ -98,7 +98,7 @@ impl Retained {
             (Position::Latest, _) => self.last_where(|_| true),
             (Position::Id(id), _) => self.before(id),
             (Position::Time(unix_ms), Some(log)) => {
-                let end = self.end.min(log.own.offset_for_time(unix_ms)?);
+                let end = self.end.min(self.offset_for_time(log, unix_ms)?);
                 Self { end, ..self.clone() }.last_where(|_| true)
             }
         }
@@ -117,6 +117,26 @@ impl Retained {
     /// The boundary after the first message from an offset on.
     pub(crate) fn after_first(&self, from: Offset) -> Found {
         self.log.as_ref().map_or(Ok(None), |log| first_from(log, from..self.end, &mut None))
+    }
+
+    /// The log's own search also counts deleted messages. Their times are the later ones if the clock was set back since.
+    fn offset_for_time(&self, log: &LaneLog, unix_ms: u64) -> Result<Offset, ReadError> {
+        let found = log.own.offset_for_time(unix_ms)?;
+        if found > self.first.offset {
+            return Ok(found);
+        }
+        let mut after_older = self.first.offset;
+        // Damage can only make it an earlier one, which skips nothing.
+        let _ = log.read_past_gap(after_older).and_then(|mut reader| {
+            reader.scan(|offset, published_ms, _| {
+                if published_ms >= unix_ms || offset >= self.end {
+                    return ControlFlow::Break(());
+                }
+                after_older = offset.plus(1);
+                ControlFlow::Continue(())
+            })
+        });
+        Ok(after_older)
     }
 
     /// Ids seldom have gaps, so it first counts from each end.

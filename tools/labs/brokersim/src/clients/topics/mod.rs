@@ -36,8 +36,6 @@ pub(crate) struct Topic {
     /// A message of which no node has a good copy.
     pub(crate) lost: Cell<Option<u64>>,
     is_ending: Cell<bool>,
-    /// Then a time may lead to a message before those that the clients have read.
-    sets_clocks: Cell<bool>,
 }
 
 impl Topic {
@@ -111,10 +109,10 @@ impl Topic {
         let path = format!("/api/v1/queue/{}/log?from=earliest&max=12", self.name);
         let page = done(client(BALANCER).get(&path).await)?;
         let messages = Vec::from_iter(items(&page["messages"]));
-        let pair = chance.choice(messages.windows(2)).ok_or("the topic has too few messages")?;
-        let [before, at] = [0, 1].map(|nth| pair[nth]["published_ms"].as_i64().unwrap());
-        let (id, time) = (id_in(&pair[1]["id"]), jiff::Timestamp::from_millisecond(at).unwrap());
-        let by_time = before < at && chance.bool() && !self.sets_clocks.get();
+        let at = chance.choice(1..messages.len()).ok_or("the topic has too few messages")?;
+        let (id, time) = (id_in(&messages[at]["id"]), time_of(messages[at]));
+        // A time stands for the first message that has reached it.
+        let by_time = messages[..at].iter().all(|older| time_of(older) < time) && chance.bool();
         Ok((if by_time { time.to_string() } else { id.to_string() }, id))
     }
 
@@ -139,6 +137,10 @@ impl Topic {
     }
 }
 
+fn time_of(message: &Value) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(message["published_ms"].as_i64().unwrap()).unwrap()
+}
+
 fn id_in(text: &Value) -> u64 {
     text.as_str().and_then(|text| text.parse().ok()).unwrap_or_else(|| panic!("{text} is no id"))
 }
@@ -152,7 +154,6 @@ pub(super) async fn start(
         [("retention_ms", 1_000), ("retention_ms", 5_000), ("retention_bytes", 30_000)]
             [chance.usize(..3)];
     let topic = Topic::declare("news", json!({ limit: value })).await;
-    topic.sets_clocks.set(plan.sets_clocks());
     let ordered = json!({ "ordering_key": [{ "header": "key" }] });
     let all = [
         Subscription::declare(&topic, "plain", json!({})).await,

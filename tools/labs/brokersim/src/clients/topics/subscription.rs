@@ -1,8 +1,8 @@
 //! A subscription with one worker, which also replays it. So it knows in which order things have happened.
 
-use super::{SMALL, Topic, id_in};
+use super::{SMALL, Topic, id_in, time_of};
 use crate::clients::{receipts, receive};
-use crate::cluster::client;
+use crate::cluster::{client, items};
 use crate::os::BALANCER;
 use crate::wait::{self, done, until};
 use brokerlab::client::{Answer, Client, Message, Settled};
@@ -78,10 +78,13 @@ impl Subscription {
             Self::declare(topic, name, json!({ "subscription": { "start": start } })).await;
         // The topic may have grown meanwhile, or deleted that position.
         let from = if start == "latest" { "latest" } else { "earliest" };
-        let path = format!("/api/v1/queue/{}/log?from={from}&max=1", topic.name);
+        // Behind a clock that was set back, the oldest messages may be too early for a time.
+        let (time, max) = (start.parse().ok(), if sets_clocks { 1_000 } else { 1 });
+        let path = format!("/api/v1/queue/{}/log?from={from}&max={max}", topic.name);
         let page = until("a topic is read", 600, async || done(client(BALANCER).get(&path).await));
         let page = page.await;
-        let bound = id_in(page.pointer("/messages/0/id").unwrap_or(&page["next"]));
+        let reached = items(&page["messages"]).find(|message| Some(time_of(message)) >= time);
+        let bound = id_in(reached.map_or(&page["next"], |message| &message["id"]));
         say!("{} starts at {start}", joined.name);
         let book = Book { allowed_from: first, owed_from: first.max(bound), ..Book::default() };
         joined.book.replace(book);
