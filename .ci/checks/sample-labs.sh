@@ -51,6 +51,7 @@ sample "$LABS/brokersim" run 3 --single --small --scene flipped-bits --features 
 for seed in 12 936; do
     sample "$LABS/brokersim" run "$seed" --single --features topics
 done
+sample "$LABS/brokersim" run 223 --small --scene storm --features topics
 sample "$LABS/brokersim" mutants failover_forgets_windows read_skips_ahead
 
 # Kills by the clock would be more on a slow machine. So this has only the one at its end, and B11 has three.

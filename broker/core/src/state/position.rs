@@ -146,6 +146,8 @@ impl Queue {
         }
         if to.last_id > record.deleted_id {
             (record.deleted_id, record.deleted_ms) = (to.last_id, to.last_ms);
+            // The log may be empty now, and then cannot tell the next load which ids were given.
+            self.next_seq = self.next_seq.max(to.next_id().0);
         }
         self.position = Some(Box::new(record));
         // What is passed does not count as confirmed, and what comes again counts once more.
@@ -194,5 +196,22 @@ impl Queue {
         (band.cursor, band.consumed) =
             (band.cursor.min(from.offset), band.consumed.min(from.bytes));
         self.tidy(TOPIC_BAND, from.offset);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A load applies the events first, and may then find no message in the log.
+    #[test]
+    fn the_ids_of_deleted_messages_are_not_given_again() {
+        for how in [Move::Expire, Move::Purge] {
+            let mut topic = Queue::default();
+            let end = Boundary { offset: Offset(2), bytes: 9, last_id: 12, last_ms: 1 };
+            topic.reposition(&Positioned(how, end));
+            topic.confirmed(TOPIC_BAND, end.offset, 0, Seq(1));
+            assert_eq!(topic.next_seq(), Seq(13));
+        }
     }
 }
