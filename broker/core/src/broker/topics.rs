@@ -52,8 +52,8 @@ impl Broker {
         loop {
             let read = |queue, answer| Command::read_log(queue, (from, max), answer);
             let (mut page, mut more) = self.look(name, read).await?;
-            if page.messages.is_empty() && from == Position::Latest {
-                // A leader that was replaced would name an earlier end.
+            if !matches!(from, Position::Id(_)) {
+                // A leader that was replaced would take any other position for an earlier one.
                 self.check_owned(name).await?;
             }
             if !page.messages.is_empty() || timeout_at(until, more.changed()).await.is_err() {

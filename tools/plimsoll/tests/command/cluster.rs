@@ -14,6 +14,7 @@ mod shared;
 mod skips;
 mod starting;
 mod throttles;
+mod topics;
 
 use crate::support::served::{Running, line};
 use crate::support::{Dir, finish, run, signal, spawn};
