@@ -98,7 +98,8 @@ wait "$FILES"
 cd "$SCRATCH"
 grep -H '^Ran ' test_*.log || true
 # These come last, because the end of the output may be all that somebody sees.
-for failed in $(compgen -G '*.failed'); do
+shopt -s nullglob
+for failed in *.failed; do
     code=1
     sed "s/^/${failed%.failed}: /" "${failed%.failed}.log"
 done
